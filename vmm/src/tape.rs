@@ -98,6 +98,8 @@ pub struct TapeHints {
     pub dense: bool,
     /// The flag that is serialized as `bursts`.
     pub bursts: bool,
+    /// The flag that is serialized as `lag`.
+    pub lag: bool,
     /// The numbers that are serialized as `probe`.
     pub probe: Option<[u32; 4]>,
     /// The number that is serialized as `quiet_after_ns`.
@@ -115,7 +117,7 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next ten fields are the `TapeHints`. They are inline to keep the serialized form flat.
+    // The next eleven fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -132,6 +134,8 @@ pub struct Tape {
     dense: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     bursts: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lag: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     probe: Option<[u32; 4]>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -226,6 +230,7 @@ impl Tape {
             calm: self.calm,
             dense: self.dense,
             bursts: self.bursts,
+            lag: self.lag,
             probe: self.probe,
             quiet_after_ns: self.quiet_after_ns,
         }
@@ -236,7 +241,7 @@ impl Tape {
         (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
         (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
         (self.calm, self.quiet_after_ns) = (hints.calm, hints.quiet_after_ns);
-        (self.dense, self.bursts) = (hints.dense, hints.bursts);
+        (self.dense, self.bursts, self.lag) = (hints.dense, hints.bursts, hints.lag);
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -472,6 +477,7 @@ mod tests {
             calm: true,
             dense: true,
             bursts: false,
+            lag: false,
             quiet_after_ns: None,
             probe: Some([1, 2, 3, 4]),
             storms: true,

@@ -2,6 +2,8 @@
 //! on the address of Docker's embedded server, so configurations that name that address work
 //! unchanged.
 
+use crate::network::AddressMoves;
+
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
@@ -101,6 +103,13 @@ impl DnsServer {
             .iter()
             .flat_map(|address| address.parse())
             .collect();
+    }
+
+    /// Gives the hosts that have moved their new addresses.
+    pub fn move_hosts(&mut self, moves: &AddressMoves) {
+        self.hosts
+            .iter_mut()
+            .for_each(|host| host.address = moves.target_of(host.address));
     }
 
     /// Answers the queries that have arrived. Errors are ignored, because a client may have stopped waiting.

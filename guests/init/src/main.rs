@@ -143,6 +143,6 @@ fn boot() -> ! {
     supervisor::Supervisor::new(workloads, expected, control, clock, setup)
         .with_output_files(output_files)
         .with_disks(disks, writable)
-        .with_dns(names.flatten())
+        .with_network(config.nics, names.flatten())
         .run();
 }

@@ -1,5 +1,6 @@
 //! Configuration of the network interfaces, the default route and `/etc/hosts`.
 
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -59,6 +60,44 @@ pub fn bring_up(config: &NodeConfig, discovers_services: bool) {
         "write /etc/hosts",
         write_hosts(&Vec::from_iter(hosts.cloned()), sources),
     );
+}
+
+/// The new address for each old one.
+pub struct AddressMoves(BTreeMap<Ipv4Addr, Ipv4Addr>);
+
+impl AddressMoves {
+    pub fn parse(pairs: &[String]) -> Self {
+        let parse = |[old, new]: &[String; 2]| Some((old.parse().ok()?, new.parse().ok()?));
+        Self(pairs.as_chunks().0.iter().filter_map(parse).collect())
+    }
+
+    pub fn target_of(&self, address: Ipv4Addr) -> Ipv4Addr {
+        self.0.get(&address).copied().unwrap_or(address)
+    }
+
+    /// Changes the node's own interfaces, and `/etc/hosts`.
+    pub fn apply(&self, nics: &mut [Nic]) -> io::Result<()> {
+        for (index, nic) in nics.iter_mut().enumerate() {
+            if self.target_of(nic.address) != nic.address {
+                nic.address = self.target_of(nic.address);
+                let name = bring_up_nic(nic)?;
+                if index == 0 {
+                    // The route has gone with the old address.
+                    add_default_route(&name, gateway(nic, &[]))?;
+                }
+            }
+        }
+        let move_line = |line: &str| match line.split_once(' ') {
+            Some((first, names)) if let Ok(address) = first.parse() => {
+                format!("{} {names}\n", self.target_of(address))
+            }
+            _ => format!("{line}\n"),
+        };
+        let lines = String::from_iter(fs::read_to_string("/etc/hosts")?.lines().map(move_line));
+        // A resolver must never see half of the file.
+        fs::write("/etc/hosts.new", lines)?;
+        fs::rename("/etc/hosts.new", "/etc/hosts")
+    }
 }
 
 /// Configures an interface and returns its name.

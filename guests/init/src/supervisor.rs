@@ -10,10 +10,11 @@ use std::rc::Rc;
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
+use chaosrun_protocol::node::Nic;
 use chaosrun_protocol::setup::STOPPED_SERVICES;
 use chaosrun_protocol::setup::{
-    CHECK_DISKS, ContainerSetup, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH, WATCH_PORTS,
-    WRITE_BACK,
+    CHECK_DISKS, ContainerSetup, MOVE_ADDRESSES, NodeSetup, START_PROGRAMS, SYNC_DISKS,
+    WATCH_HEALTH, WATCH_PORTS, WRITE_BACK,
 };
 
 use crate::clock::RealtimeClock;
@@ -23,6 +24,7 @@ use crate::disk_full::DiskFiller;
 use crate::dns::DnsServer;
 use crate::json_lines::OutputFiles;
 use crate::memory::MemoryHolder;
+use crate::network::AddressMoves;
 use crate::output::ConsoleOutput;
 use crate::ports::PortWatch;
 use crate::service::{KillRequest, Service};
@@ -36,6 +38,7 @@ pub struct Supervisor {
     holders: Vec<MemoryHolder>,
     disks: DiskFiller,
     clock: RealtimeClock,
+    nics: Vec<Nic>,
     dns: Option<DnsServer>,
     children: Option<File>,
     reported_all_ended: bool,
@@ -55,7 +58,8 @@ pub struct Supervisor {
 }
 
 /// The programs that init runs itself.
-const BUILT_IN: [&str; 7] = [
+const BUILT_IN: [&str; 8] = [
+    MOVE_ADDRESSES,
     STOPPED_SERVICES,
     START_PROGRAMS,
     WATCH_HEALTH,
@@ -95,6 +99,7 @@ impl Supervisor {
             disks: DiskFiller::new(Vec::new()),
             clock,
             dns: None,
+            nics: Vec::new(),
             output_files: None,
             awaits_start: setup.awaits_start,
             watches_health: false,
@@ -112,9 +117,9 @@ impl Supervisor {
         self
     }
 
-    /// Sets the DNS server whose queries the loop answers.
-    pub fn with_dns(mut self, names: Option<DnsServer>) -> Self {
-        self.dns = names;
+    /// Sets the node's interfaces, and the DNS server whose queries the loop answers.
+    pub fn with_network(mut self, nics: Vec<Nic>, names: Option<DnsServer>) -> Self {
+        (self.nics, self.dns) = (nics, names);
         self
     }
 
@@ -462,6 +467,16 @@ impl Supervisor {
                 .dns
                 .iter_mut()
                 .for_each(|names| names.set_stopped(args)),
+            MOVE_ADDRESSES => {
+                let moves = AddressMoves::parse(args);
+                self.dns
+                    .iter_mut()
+                    .for_each(|names| names.move_hosts(&moves));
+                moves
+                    .apply(&mut self.nics)
+                    .map_err(|error| error.to_string())?;
+                crate::sidecars::roots(&self.setup).for_each(crate::sidecars::copy_names);
+            }
             CHECK_DISKS => return self.check_disks(),
             WRITE_BACK => {
                 write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())?

@@ -47,6 +47,7 @@ impl<C: DatabaseClient> ActionRunner<C> {
         &self,
         signals: &SignalSocket,
         on_burst: impl Fn(BurstCause),
+        on_surge: impl Fn(bool),
         on_quiet: impl FnOnce(),
     ) -> io::Result<()> {
         let mut running = FuturesUnordered::new();
@@ -58,6 +59,7 @@ impl<C: DatabaseClient> ActionRunner<C> {
                 signal = signals.receive() => match signal? {
                     HostSignal::Action(request) => running.push(self.answer(request)),
                     HostSignal::Burst(cause) => on_burst(cause),
+                    HostSignal::Surge(is_on) => on_surge(is_on),
                     HostSignal::Start | HostSignal::Quiet => break,
                 },
             }

@@ -34,6 +34,7 @@ struct WorkerBurst {
 pub struct BurstPacer {
     config: &'static WorkloadConfig,
     is_active: Cell<bool>,
+    is_surging: Cell<bool>,
     workers: RefCell<Vec<WorkerBurst>>,
     /// When the fault began, until a later write has succeeded.
     outage: Cell<Option<Instant>>,
@@ -47,6 +48,7 @@ impl BurstPacer {
         Self {
             config,
             is_active: Cell::new(false),
+            is_surging: Cell::new(false),
             workers: RefCell::new(vec![WorkerBurst::default(); config.concurrency]),
             outage: Cell::new(None),
             recovery: Cell::new(None),
@@ -75,7 +77,19 @@ impl BurstPacer {
         self.changed.notify_waiters();
     }
 
+    pub fn set_surge(&self, is_surging: bool) {
+        self.is_surging.set(is_surging);
+        self.changed.notify_waiters();
+    }
+
+    /// Whether the worker writes at full speed. Those that stay with a server keep to their mix.
+    pub fn surges(&self, worker: usize) -> bool {
+        let servers = self.config.servers.len();
+        self.is_surging.get() && (worker >= servers || self.config.concurrency <= servers)
+    }
+
     pub fn end(&self) {
+        self.is_surging.set(false);
         self.is_active.set(false);
         self.recovery.set(None);
         self.changed.notify_waiters();
@@ -104,7 +118,10 @@ impl BurstPacer {
     /// Waits until `until`, or until a burst that includes the worker begins.
     pub async fn rest(&self, worker: usize, until: Instant, delay: Duration) {
         let mut was_woken = false;
-        while self.is_active.get() && self.workers.borrow()[worker].operations_left == 0 {
+        while self.is_active.get()
+            && !self.surges(worker)
+            && self.workers.borrow()[worker].operations_left == 0
+        {
             tokio::select! {
                 biased;
                 () = self.changed.notified() => was_woken = true,

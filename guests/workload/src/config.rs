@@ -81,6 +81,8 @@ pub struct WorkloadConfig {
     pub wide_data: bool,
     #[serde(default)]
     pub checks_servers: bool,
+    #[serde(default)]
+    pub checks_availability: bool,
 }
 
 impl WorkloadConfig {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::actions::ActionRunner;
+use crate::availability::{AvailabilityWatch, OUTAGE_START};
 use crate::bursts::BurstPacer;
 use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::{GeneratorKind, WorkloadConfig};
@@ -56,6 +57,7 @@ pub struct WorkloadProgress {
     problems: RefCell<BTreeMap<usize, String>>,
     reported: RefCell<Value>,
     logged: RefCell<BTreeSet<String>>,
+    availability: Option<AvailabilityWatch>,
 }
 
 impl WorkloadProgress {
@@ -73,6 +75,47 @@ impl WorkloadProgress {
             problems: RefCell::default(),
             reported: RefCell::default(),
             logged: RefCell::default(),
+            availability: config.checks_availability.then(AvailabilityWatch::new),
+        }
+    }
+
+    fn resume_writes(&self) {
+        self.writes_resumed.set(true);
+        self.problems.take();
+        self.report();
+    }
+
+    fn is_load_over(&self) -> bool {
+        self.writes_resumed.get()
+            && self
+                .availability
+                .as_ref()
+                .is_none_or(AvailabilityWatch::is_fast_again)
+    }
+
+    /// Whether the next attempt at a server probes an outage. The host is told of those.
+    fn begin_probe(&self, target: &ConnectTarget) -> bool {
+        let is_due = self
+            .availability
+            .as_ref()
+            .is_some_and(AvailabilityWatch::is_in_outage);
+        if is_due {
+            let server = &target.server().node;
+            send_event(
+                "chaosrun.attempt",
+                &json!({ "workload": self.config.name, "server": server }),
+            );
+        }
+        is_due
+    }
+
+    fn on_write(&self, latency: Duration, is_quiet: bool) {
+        if self
+            .availability
+            .as_ref()
+            .is_some_and(|watch| watch.on_write(latency, is_quiet))
+        {
+            self.report();
         }
     }
 
@@ -140,7 +183,7 @@ impl WorkloadProgress {
     }
 
     fn report(&self) {
-        let status = json!({
+        let mut status = json!({
             "workload": self.config.name,
             "writes_resumed": self.writes_resumed.get(),
             "keys_read": self.keys_read.get(),
@@ -151,6 +194,9 @@ impl WorkloadProgress {
             "refusal": self.awaited.borrow().values().flatten().next(),
             "problem": self.problems.borrow().values().next(),
         });
+        if let Some(watch) = &self.availability {
+            status["throughput"] = watch.status();
+        }
         if self.reported.replace(status.clone()) != status {
             send_event("chaosrun.workload", &status);
         }
@@ -171,7 +217,9 @@ pub async fn run<C: DatabaseClient>(
     let aged = age::<C>(target).await;
     setup_complete(&());
     // The mix is drawn after the start, so that seeds which share a boot seed still differ.
-    while let HostSignal::Action(_) | HostSignal::Burst(_) = signals.receive().await? {}
+    while let HostSignal::Action(_) | HostSignal::Burst(_) | HostSignal::Surge(_) =
+        signals.receive().await?
+    {}
     let mix = OperationMix::draw(config, aged.as_ref().map_or(0, |aged| aged.last_value));
     println!("mix of {}: {}", config.name, mix.describe());
     let generator = RefCell::new(OpGenerator::new(
@@ -191,9 +239,15 @@ pub async fn run<C: DatabaseClient>(
         };
         let on_quiet = || {
             progress.is_quiet.set(true);
+            progress
+                .availability
+                .iter()
+                .for_each(AvailabilityWatch::begin_quiet_period);
             pacer.end();
         };
-        actions.serve(signals, on_burst, on_quiet).await?;
+        actions
+            .serve(signals, on_burst, |is_on| pacer.set_surge(is_on), on_quiet)
+            .await?;
         served.notify_one();
         actions.keep_restoring().await;
         Ok(())
@@ -292,6 +346,35 @@ fn next_op(
     }
 }
 
+/// A worker that `stays` with a server must notice an outage in time, if it has to probe those.
+const fn longest_rest(config: &WorkloadConfig, stays: bool) -> Duration {
+    match stays && config.checks_availability {
+        true => OUTAGE_START,
+        false => Duration::MAX,
+    }
+}
+
+/// Connects if necessary, and performs one operation. Returns whether it was a write, or `None` if it shows
+/// nothing about the server.
+async fn attempt<C: DatabaseClient>(
+    session: &mut ClientSession<C>,
+    memory: &mut WorkerMemory,
+    choose: impl FnOnce(&mut WorkerMemory, bool) -> WorkloadOp,
+    on_write: impl FnOnce(&WorkloadOp),
+) -> ClientResult<Option<bool>> {
+    let is_new = session.connect().await?;
+    let op = choose(memory, is_new);
+    let result = session.perform(&op).await?;
+    memory.skips_read_back = false;
+    memory.on_success(&op, &result);
+    if op.proves_write(&result) {
+        on_write(&op);
+    }
+    // A server that is no queue at all may also say that it has nothing.
+    let is_empty = matches!(op.call, Call::Dequeue) && result.is_null();
+    Ok((!is_empty).then(|| op.proves_write(&result)))
+}
+
 async fn work<C: DatabaseClient>(
     worker: usize,
     generator: &RefCell<OpGenerator>,
@@ -305,40 +388,31 @@ async fn work<C: DatabaseClient>(
     // on after an error, to keep up the load.
     let stays = worker < config.servers.len() && config.servers.len() <= config.concurrency;
     let (mut memory, mut refusals, mut visit) = (WorkerMemory::default(), 0, 0);
-    while !progress.writes_resumed.get() {
+    while !progress.is_load_over() {
         let (is_quiet, started) = (progress.is_quiet.get(), Instant::now());
-        let longest = if is_quiet { RETRY_DELAY } else { Duration::MAX };
+        let longest_rest = longest_rest(config, stays);
+        let longest = if is_quiet { RETRY_DELAY } else { longest_rest };
+        let is_probe = stays && progress.begin_probe(&session.target);
+        let is_surge = pacer.surges(worker) && generator.borrow().may_surge();
         let pause = sleep(generator.borrow_mut().pause().min(longest));
-        let attempt = async {
-            let is_new = session.connect().await?;
-
-            let op = next_op(
-                &mut generator.borrow_mut(),
-                &mut memory,
-                is_new,
-                is_quiet,
-                pacer,
-                worker,
-            );
-            let result = session.perform(&op).await?;
-            memory.skips_read_back = false;
-            memory.on_success(&op, &result);
-            if op.proves_write(&result) {
-                generator.borrow_mut().last_acknowledged_key = op.key;
-                pacer.on_write(started);
+        let choose = |memory: &mut WorkerMemory, is_new| {
+            let generator = &mut generator.borrow_mut();
+            match (is_probe, is_surge) {
+                (true, _) => generator.next(memory, true),
+                (_, true) => generator.next_in_surge(memory),
+                _ => next_op(generator, memory, is_new, is_quiet, pacer, worker),
             }
-            // A server that is no queue at all may also say that it has nothing.
-            let is_empty = matches!(op.call, Call::Dequeue) && result.is_null();
-            Ok((!is_empty).then(|| op.proves_write(&result)))
         };
-        let result = attempt.await;
+        let on_write = |op: &WorkloadOp| {
+            generator.borrow_mut().last_acknowledged_key = op.key;
+            pacer.on_write(started);
+            progress.on_write(started.elapsed(), is_quiet);
+        };
+        let result = attempt(&mut session, &mut memory, choose, on_write).await;
         progress.observe(&session.target, &result);
+        let has_succeeded = result.is_ok();
         match result.map(|is_write| is_write == Some(true)) {
-            Ok(true) if is_quiet => {
-                progress.writes_resumed.set(true);
-                progress.problems.take();
-                progress.report();
-            }
+            Ok(true) if is_quiet => progress.resume_writes(),
             Ok(true) => refusals = 0,
             Ok(false) => {}
             Err(error) => {
@@ -362,9 +436,13 @@ async fn work<C: DatabaseClient>(
             session.move_on();
             (refusals, visit) = (0, 0);
         }
-        if pacer.is_active() && !pacer.count_operation(worker) {
+        if is_surge && has_succeeded {
+            continue;
+        }
+        if pacer.is_active() && !pacer.surges(worker) && !pacer.count_operation(worker) {
             let (rest, delay) = generator.borrow_mut().rest(config.concurrency);
-            pacer.rest(worker, started + rest, delay).await;
+            let until = started + rest.min(longest_rest);
+            pacer.rest(worker, until, delay).await;
         } else {
             pause.await;
         }

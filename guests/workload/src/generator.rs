@@ -21,6 +21,12 @@ const FINAL_BATCH: usize = 8;
 /// For each [`OpVariation`], one in how many operations has it.
 const VARIATION_ODDS: [u64; 8] = [4, 2, 4, 12, 4, 6, 8, 150];
 
+/// The writes of a surge that go to one key. Few keys keep the final reads short.
+const SURGE_KEY_LIFETIME: u64 = 200;
+/// A surge prefers values up to this size, and writes this much at most, so that it fills no disk.
+const SURGE_VALUE_BYTES: usize = 128;
+const SURGE_TOTAL_BYTES: usize = 8 << 20;
+
 /// A key that is in use.
 #[derive(Debug, Default)]
 struct ActiveKey {
@@ -95,6 +101,9 @@ pub struct OpGenerator {
     pub last_acknowledged_key: u64,
     /// The last key that was retired at a fault.
     last_retired_key: u64,
+    /// The key that a surge writes, and the bytes of all its values.
+    surge_key: Option<ActiveKey>,
+    surged_bytes: usize,
 }
 
 impl OpGenerator {
@@ -125,6 +134,8 @@ impl OpGenerator {
             last_value,
             last_acknowledged_key: 0,
             last_retired_key: 0,
+            surge_key: None,
+            surged_bytes: 0,
             mix,
         }
     }
@@ -313,6 +324,40 @@ impl OpGenerator {
             GeneratorKind::UniqueIds => return self.op(0, Call::Generate),
             GeneratorKind::Lock => Call::Acquire,
         };
+        self.op(key, call)
+    }
+
+    pub const fn may_surge(&self) -> bool {
+        self.surged_bytes < SURGE_TOTAL_BYTES
+    }
+
+    /// Like [`Self::next`], but a write that costs the servers and the checkers as little as possible.
+    pub fn next_in_surge(&mut self, worker: &mut WorkerMemory) -> WorkloadOp {
+        let codec = self.mix.codec;
+        let mut values = (1..=64).map(|step| self.last_value + step);
+        let small = values.find(|value| codec.size(*value) <= SURGE_VALUE_BYTES);
+        let value = small.unwrap_or(self.last_value + 1);
+        self.surged_bytes += codec.size(value).max(SURGE_VALUE_BYTES);
+        let is_usable = |active: &&ActiveKey| active.writes < SURGE_KEY_LIFETIME;
+        let (key, writes) = match self.surge_key.as_ref().filter(is_usable) {
+            Some(active) => (active.key, active.writes + 1),
+            None => (self.keys, 1),
+        };
+        let call = match self.kind {
+            GeneratorKind::Register | GeneratorKind::CasRegister => Call::Write(value),
+            GeneratorKind::Set => Call::Insert(value),
+            GeneratorKind::Log => Call::Send(value),
+            GeneratorKind::ListAppend => Call::Txn(vec![MicroOp::Append(key, value)]),
+            _ => return self.next(worker, true),
+        };
+        self.surge_key = Some(ActiveKey {
+            key,
+            writes,
+            ..ActiveKey::default()
+        });
+        self.keys = self.keys.max(key + 1);
+        self.last_value = value;
+        self.choice = 0;
         self.op(key, call)
     }
 

@@ -7,6 +7,7 @@
 #![cfg_attr(not(feature = "all"), allow(dead_code))]
 
 mod actions;
+mod availability;
 mod bursts;
 mod client;
 mod config;

@@ -1,5 +1,6 @@
 //! The host's signals to a running workload. Init starts a process for each, which sends its arguments as a
-//! datagram: `start`, `fault`, `healed`, `quiet`, or an action with its server's node and its choice.
+//! datagram: `start`, `fault`, `healed`, `surge`, `ebb`, `quiet`, or an action with its server's node and
+//! its choice.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -12,6 +13,8 @@ use crate::bursts::BurstCause;
 pub enum HostSignal {
     Start,
     Burst(BurstCause),
+    /// Starts or ends writes at full speed.
+    Surge(bool),
     Quiet,
     Action(ActionRequest),
 }
@@ -79,6 +82,7 @@ impl SignalSocket {
             [phase] if phase == "start" => HostSignal::Start,
             [phase] if phase == "fault" => HostSignal::Burst(BurstCause::Fault),
             [phase] if phase == "healed" => HostSignal::Burst(BurstCause::Healed),
+            [phase] if phase == "surge" || phase == "ebb" => HostSignal::Surge(phase == "surge"),
             _ => HostSignal::Quiet,
         })
     }

@@ -201,10 +201,22 @@ fn scalar(value: Value) -> KdlValue {
     }
 }
 
+/// The selector that stands for a fault's subject, if the minimizer has chosen its role.
+pub(crate) fn role_selector(fault: &InjectedFault) -> Option<String> {
+    let details = &fault.details.named;
+    let role = details.get("role")?.as_str()?;
+    details
+        .contains_key("by_role")
+        .then(|| format!("role:{role}"))
+}
+
 /// Converts a recorded fault to its scenario declaration, with every random choice made explicit.
 pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     /// Details that become child nodes, or that only describe the fault's effect.
-    const NOT_PROPERTIES: [&str; 7] = [
+    const NOT_PROPERTIES: [&str; 10] = [
+        "by_role",
+        "role",
+        "healed",
         "id",
         "call",
         "sides",
@@ -217,6 +229,19 @@ pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     let (details, targets) = (&fault.details.named, &fault.affected_nodes);
     let sides = details.get("sides").and_then(Value::as_array);
     let mut node = NodeBuilder::new(&fault.name).inline();
+    let mut sides = sides.cloned();
+    let mut targets = targets.clone();
+    if let Some(role) = role_selector(fault) {
+        let all = std::mem::replace(&mut targets, vec![role.clone()]);
+        match sides.as_deref_mut() {
+            Some([first, _]) if first.get(1).is_none() => {
+                node = node.prop("isolate", role).prop("among", all.join(","));
+                sides = Some(Vec::new());
+            }
+            Some([first, second]) => (*first, *second) = (all.into(), vec![role].into()),
+            _ => {}
+        }
+    }
     if sides.is_none() {
         let list = (!targets.is_empty()).then(|| targets.join(","));
         node = if fault.class == Family::Network.name() {
@@ -245,7 +270,7 @@ pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     };
     node.prop("for", fault.max_duration_ns.filter(|_| lasts).map(duration))
         .children(details.get("command").map(|words| list("command", words)))
-        .children(sides.into_iter().flatten().map(|side| list("side", side)))
+        .children(sides.iter().flatten().map(|side| list("side", side)))
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ const INVOCATIONS_PER_SUCCESS: u64 = 20;
 /// The most shortfalls that a report lists.
 const MAX_LISTED: usize = 20;
 const NO_FAULTS: &str = "this scenario injects no faults; the standard ones are \
-                         `faults { random rate=\"1/s\"; quiet \"10s\" }`";
+                         `faults { random rate=\"1/s\"; quiet \"10s\" }`, or those of a `tolerates` block";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ShortfallWeight {

@@ -43,6 +43,13 @@ faults! { default_tier TWO;
         assert!(matches!(worst(&with, "us"), [..5_000, 500_000..1_500_000]), "{:?}", worst(&with, "us"));
         assert_eq!(worst(&with, "errno"), worst(&without, "errno"));
     }
+    "connection-hold" => held_data_arrives_as_soon_as_the_fault_ends,
+    r#"before syscall="send" on="client" port=7 nth=9 { connection-hold any=1 for="900ms" }"#,
+    |with, without| {
+        // A retransmission would come after 1.4 seconds.
+        assert!(matches!(worst(&with, "us"), [..5_000, 900_000..905_000]), "{:?}", worst(&with, "us"));
+        assert_eq!(worst(&with, "errno"), worst(&without, "errno"));
+    }
     "connection-reset" => a_request_is_served_but_its_reply_is_lost,
     r#"after syscall="receive" on="server" port=7 nth=9 { connection-reset any=1 }"#,
     |with, without| {

@@ -23,6 +23,7 @@ mod guest_faults;
 mod interrupt;
 mod link_down;
 mod machine_stops;
+mod members;
 mod memory;
 mod network;
 mod node;
@@ -45,6 +46,7 @@ fn every_kind_of_fault_has_a_test() {
         calls::TESTED,
         connection::TESTED,
         clock::TESTED,
+        members::TESTED,
         memory::TESTED,
         interrupt::TESTED,
     ];

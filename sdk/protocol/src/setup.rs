@@ -21,6 +21,9 @@ pub const CHOOSING_STAGE: &str = "choosing";
 pub const BOOT_GUEST: &str = "chaosrun:boot";
 /// A built-in `program` that ends the wait of [`NodeSetup::awaits_start`].
 pub const START_PROGRAMS: &str = "chaosrun:start";
+/// A built-in `program` that replaces addresses of nodes. Its arguments are pairs of an old and a new one.
+#[doc(hidden)]
+pub const MOVE_ADDRESSES: &str = "chaosrun:move-addresses";
 /// A built-in `program` that flushes all file systems.
 pub const SYNC_DISKS: &str = "chaosrun:sync";
 /// A built-in `program` that fails if a disk is not mounted, or no longer accepts writes.

@@ -174,6 +174,11 @@ rules! {
         SparedBoots,
         /// A probe does not crash a node where that leaves the same state as a crash before its next call.
         MergedCrashPoints,
+        /// Scenarios may have `tolerates`, roles, steps, spare nodes, and the faults that go with them.
+        Tolerances,
+        /// Drawn partitions may be partial, and drawn restarts of processes graceful. A `random` block
+        /// without `for` allows faults that last until the system reacts.
+        DistributedFaults,
     }
 }
 
@@ -229,5 +234,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
     (
         4,
         "`memory-pressure` has no effect if it would take more than the kernel can free.",
+    ),
+    (
+        4,
+        "A workload can write at full speed during a fault, and probe its servers during an outage. init can \
+         change the addresses of nodes.",
     ),
 ];

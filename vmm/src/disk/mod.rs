@@ -217,6 +217,12 @@ impl VirtualDisk {
         self.stream = tape.resume(self.stream.state());
     }
 
+    /// Returns to the contents of the base image.
+    pub(crate) fn erase_changes(&mut self) {
+        (self.durable, self.cache) = Default::default();
+        self.interrupted_writes.clear();
+    }
+
     /// Arms a fault, replacing any with the same id.
     pub fn arm(&mut self, id: u64, fault: DiskFault) {
         self.faults.arm(id, fault);

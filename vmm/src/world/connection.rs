@@ -6,7 +6,28 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use etherparse::{LinkSlice, NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
 use serde::{Deserialize, Serialize};
 
-use super::fabric::FrameImpairment;
+use super::fabric::{Fabric, FrameImpairment, LATENCY_MIN_NS};
+use crate::time::VirtTime;
+
+/// Held frames stay in flight with this delay, which no run reaches, until they are released.
+const HOLD_NS: u64 = 1 << 60;
+
+/// The source and destination of a TCP segment or UDP datagram, and whether it has a payload.
+fn flow_of(packet: &SlicedPacket<'_>) -> Option<([SocketAddrV4; 2], bool)> {
+    let Some(NetSlice::Ipv4(ip)) = &packet.net else {
+        return None;
+    };
+    let (from, to, payload) = match packet.transport.as_ref()? {
+        TransportSlice::Tcp(tcp) => (tcp.source_port(), tcp.destination_port(), tcp.payload()),
+        TransportSlice::Udp(udp) => (udp.source_port(), udp.destination_port(), udp.payload()),
+        _ => return None,
+    };
+    let ends = [
+        SocketAddrV4::new(ip.header().source_addr(), from),
+        SocketAddrV4::new(ip.header().destination_addr(), to),
+    ];
+    Some((ends, !payload.is_empty()))
+}
 
 /// What happens to a connection's segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +39,8 @@ pub enum ConnectionFaultKind {
     Stall,
     /// They are replaced with resets, as by a firewall that has lost its state.
     Reset,
+    /// They arrive when the fault is disarmed. This also applies to the datagrams of a UDP flow.
+    Hold,
 }
 
 /// A fault of the first connection that carries matching data while it is armed.
@@ -40,29 +63,38 @@ pub(super) struct ArmedConnectionFaults(
 );
 
 impl ArmedConnectionFaults {
+    /// Disarms a fault, and lets the frames that it has held arrive.
+    pub fn disarm(&mut self, id: u64, fabric: &mut Fabric, now: VirtTime) {
+        let Some((fault, Some(ends))) = self.0.remove(&id) else {
+            return;
+        };
+        if fault.kind == ConnectionFaultKind::Hold {
+            fabric.expedite(now.after(LATENCY_MIN_NS), |arrival, bytes| {
+                let flow = || flow_of(&SlicedPacket::from_ethernet(bytes).ok()?);
+                arrival.0 >= HOLD_NS && flow().is_some_and(|(own, _)| own == ends)
+            });
+        }
+    }
+
     /// Applies the faults to a frame from `node`.
     pub fn apply(&mut self, node: usize, frame: &mut Vec<u8>) -> FrameImpairment {
         let mut impairment = FrameImpairment::default();
         if self.0.is_empty() {
             return impairment;
         }
-        let Ok(SlicedPacket {
-            link: Some(LinkSlice::Ethernet2(link)),
-            net: Some(NetSlice::Ipv4(ip)),
-            transport: Some(TransportSlice::Tcp(tcp)),
-            ..
-        }) = SlicedPacket::from_ethernet(frame)
-        else {
+        let Ok(packet) = SlicedPacket::from_ethernet(frame) else {
             return impairment;
         };
-        let ip = ip.header();
-        let ends = [
-            SocketAddrV4::new(ip.source_addr(), tcp.source_port()),
-            SocketAddrV4::new(ip.destination_addr(), tcp.destination_port()),
-        ];
+        let Some((ends, has_payload)) = flow_of(&packet) else {
+            return impairment;
+        };
+        let is_tcp = matches!(packet.transport, Some(TransportSlice::Tcp(_)));
         let mut resets = false;
         for (fault, connection) in self.0.values_mut() {
-            if !tcp.payload().is_empty()
+            if !is_tcp && fault.kind != ConnectionFaultKind::Hold {
+                continue;
+            }
+            if has_payload
                 && fault.from.contains(&node)
                 && fault.to.as_ref().is_none_or(|to| to.contains(ends[1].ip()))
                 && fault
@@ -76,12 +108,18 @@ impl ArmedConnectionFaults {
                 ConnectionFaultKind::Delay(by_ns) => {
                     impairment.delay_ns = impairment.delay_ns.max(by_ns)
                 }
+                ConnectionFaultKind::Hold => impairment.delay_ns = HOLD_NS,
                 ConnectionFaultKind::Stall => impairment.drops = true,
                 ConnectionFaultKind::Reset => resets = true,
             }
         }
         let mut reset = Vec::new();
-        if resets {
+        if resets
+            && let Some(LinkSlice::Ethernet2(link)) = &packet.link
+            && let Some(NetSlice::Ipv4(ip)) = &packet.net
+            && let Some(TransportSlice::Tcp(tcp)) = &packet.transport
+        {
+            let ip = ip.header();
             // One reset is enough: the receiver answers the retransmission with its own.
             self.0.retain(|_, (fault, at)| {
                 (fault.kind, *at) != (ConnectionFaultKind::Reset, Some(ends))
@@ -97,6 +135,9 @@ impl ArmedConnectionFaults {
                 .rst()
                 .write(&mut reset, &[])
                 .expect("an empty segment fits into a packet");
+        }
+        drop(packet);
+        if resets {
             *frame = reset;
         }
         impairment

@@ -34,6 +34,8 @@ pub enum OperationCommand {
     /// Like [`Self::WriteBack`] for all pages, except for the middle one of the changed sectors of each.
     #[doc(hidden)]
     WriteBackWithHoles { node: usize },
+    /// Gives a disk the contents with which it began.
+    ReplaceDisk { node: usize, disk: usize },
 }
 
 impl World {
@@ -57,7 +59,7 @@ impl World {
                 _ = self.connections.0.insert(id, (fault, None))
             }
             OperationCommand::Disarm { id } => {
-                self.connections.0.remove(&id);
+                self.connections.disarm(id, &mut self.fabric, self.now);
                 for tracer in self
                     .nodes
                     .iter_mut()
@@ -69,6 +71,7 @@ impl World {
             OperationCommand::Release { node, .. }
             | OperationCommand::WriteBack { node, .. }
             | OperationCommand::WriteBackWithHoles { node }
+            | OperationCommand::ReplaceDisk { node, .. }
             | OperationCommand::WriteBackPattern { node, .. }
                 if node >= self.nodes.len() => {}
             OperationCommand::Release { node, fate } => {
@@ -81,6 +84,13 @@ impl World {
                 if let (Some(machine), Some(tracer)) = (machine, &mut node.state.tracer) {
                     machine.release(tracer, fate);
                 }
+            }
+            OperationCommand::ReplaceDisk { node, disk } => {
+                self.catch_up(node)?;
+                self.nodes[node]
+                    .disk_mut(disk)
+                    .into_iter()
+                    .for_each(|disk| disk.erase_changes());
             }
             OperationCommand::WriteBack { node, except } => {
                 self.write_back(node, |number| !except.contains(&number))?;

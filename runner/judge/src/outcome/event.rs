@@ -110,6 +110,13 @@ pub enum RunEventKind {
         /// The property's verdict.
         verdict: super::model::Verdict,
     },
+    /// The throughput, errors and latency of the run's clients.
+    Traffic {
+        /// The node that recorded the first operation.
+        client: String,
+        /// The operations of all clients over time.
+        traffic: super::traffic::ClientTraffic,
+    },
     /// What the run exercised. This is its last event.
     Exercised {
         /// The faults with their effects, the operations and the checks of recovery.
@@ -150,6 +157,7 @@ impl RunEvent {
             RunEventKind::Exercised { account } => {
                 account.summary().unwrap_or_else(|| "no faults".to_owned())
             }
+            RunEventKind::Traffic { .. } => "traffic of the clients".to_owned(),
             RunEventKind::Checkpoint { state_hash } => format!("state hash {state_hash}"),
             RunEventKind::Verdict { property, verdict } => {
                 format!("{property}: {}", verdict.as_str())
@@ -164,6 +172,7 @@ impl RunEvent {
         match &self.kind {
             RunEventKind::Published { .. }
             | RunEventKind::Checkpoint { .. }
+            | RunEventKind::Traffic { .. }
             | RunEventKind::Exercised { .. } => false,
             RunEventKind::Assertion {
                 antithesis_assert: record,

@@ -11,6 +11,8 @@ use super::time::{counted, thousands};
 /// The most entries of a map whose keys guests choose.
 const MAX_NAMES: usize = 64;
 const MAX_SITES: usize = 4_096;
+/// Clients that send little leave shorter gaps by themselves.
+const NOTABLE_OUTAGE_NS: u64 = 1_000_000_000;
 
 /// What one or more timelines exercised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -51,6 +53,9 @@ pub struct ExerciseAccount {
     pub recovery_due: u64,
     /// Those in which all of these checks were decided.
     pub recovery_checked: u64,
+    /// The longest wait for a successful write while a majority of the servers was healthy and connected.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub longest_outage_ns: u64,
     /// What passing properties let go, by property and then by description.
     pub excuses: BTreeMap<String, BTreeMap<String, u64>>,
     /// The programs that did I/O without traceable system calls, each with its interface.
@@ -212,6 +217,7 @@ impl ExerciseAccount {
             let joint = if self.notices.is_empty() { "" } else { "; " };
             self.notices = format!("{}{joint}{}", self.notices, other.notices);
         }
+        self.longest_outage_ns = self.longest_outage_ns.max(other.longest_outage_ns);
         self.recovery_due.add(&other.recovery_due);
         self.recovery_checked.add(&other.recovery_checked);
         self.excuses.add(&other.excuses);
@@ -282,6 +288,10 @@ impl ExerciseAccount {
             parts.push(format!(
                 "operations: {ok} ok, {failed} failed, {unknown} unknown"
             ));
+        }
+        if self.longest_outage_ns >= NOTABLE_OUTAGE_NS {
+            let outage = super::words::rough_duration(self.longest_outage_ns);
+            parts.push(format!("longest outage with a healthy majority: {outage}"));
         }
         if self.recovery_due > 0 {
             let due = counted(self.recovery_due, "timeline", "timelines");

@@ -20,6 +20,7 @@ pub(crate) mod store;
 pub mod summary;
 pub mod text;
 pub mod time;
+pub mod traffic;
 pub(crate) mod words;
 
 #[cfg(test)]

@@ -7,8 +7,12 @@ use super::time::human_duration;
 use chaosrun_language::scenario::scalar::signed_duration;
 
 /// Details of a fault that are bookkeeping, or that its sentence has already.
-const UNLISTED: [&str; 10] = [
+const UNLISTED: [&str; 14] = [
+    "by_role",
     "call",
+    "healed",
+    "role",
+    "shape",
     "id",
     "lasted_ns",
     "one_way",
@@ -30,7 +34,7 @@ fn listed<S: AsRef<str>>(names: &[S]) -> String {
 }
 
 /// A duration with three significant digits.
-fn rough_duration(ns: u64) -> String {
+pub(super) fn rough_duration(ns: u64) -> String {
     let unit = 10_u64.pow(ns.max(1).ilog10().saturating_sub(2));
     human_duration(ns.saturating_add(unit / 2) / unit * unit)
 }
@@ -102,8 +106,8 @@ impl InjectedFault {
 
     fn effect(&self) -> String {
         let text = |key: &str| self.details.named.get(key).and_then(Value::as_str);
-        let nodes = listed(&self.affected_nodes);
-        let process = text("process").filter(|process| *process != nodes);
+        let process = text("process").filter(|process| *process != listed(&self.affected_nodes));
+        let nodes = self.with_role(listed(&self.affected_nodes));
         let subject = process.map_or(nodes.clone(), |process| format!("{process} on {nodes}"));
         let was = if self.affected_nodes.len() > 1 && process.is_none() {
             "were"
@@ -139,8 +143,37 @@ impl InjectedFault {
             "call-error" => format!("a system call of {nodes} failed"),
             "connection-delay" => format!("a connection of {nodes} was delayed"),
             "connection-stall" => format!("a connection of {nodes} stalled"),
+            "connection-hold" => format!("the data of a connection of {nodes} was held back"),
+            "join" => format!("{nodes} joined"),
+            "restart" if text("grace").is_some() => format!("{nodes} {was} rebooted cleanly"),
             "connection-reset" => format!("a connection of {nodes} was reset"),
             _ => format!("{} on {nodes}", self.specific_kind()),
+        }
+    }
+
+    /// The node that had the fault's `role`: its only target, or the first that is alone on its side.
+    #[doc(hidden)]
+    pub fn subject(&self) -> Option<&str> {
+        let Some(sides) = self.details.named.get("sides") else {
+            let [only] = &self.affected_nodes[..] else {
+                return None;
+            };
+            return Some(only);
+        };
+        let [first, second] = &sides.as_array()?[..] else {
+            return None;
+        };
+        let alone = [first, second]
+            .into_iter()
+            .find(|side| side.get(1).is_none())?;
+        alone.get(0)?.as_str()
+    }
+
+    /// Names the role of `nodes`, if that is the fault's subject.
+    fn with_role(&self, nodes: String) -> String {
+        match self.details.named.get("role").and_then(Value::as_str) {
+            Some(role) if self.subject() == Some(&nodes) => format!("the {role} ({nodes})"),
+            _ => nodes,
         }
     }
 
@@ -149,11 +182,18 @@ impl InjectedFault {
         let mut sides: Vec<Vec<String>> =
             serde_json::from_value(named.get("sides")?.clone()).ok()?;
         let is_one_way = named.get("one_way").is_some_and(|it| *it == true);
+        if named.contains_key("shape") {
+            let ring = Vec::from_iter(sides.iter().map(|side| side.join("+"))).join(", ");
+            return Some(format!(
+                "each node reached only its neighbors in the ring {ring}"
+            ));
+        }
+        let listed = |side: &Vec<String>| self.with_role(listed(side));
         if !is_one_way {
             sides.sort_by_key(Vec::len);
         }
         let (first, others) = sides.split_first()?;
-        let rest = Vec::from_iter(others.iter().map(|side| listed(side)));
+        let rest = Vec::from_iter(others.iter().map(listed));
         Some(match (is_one_way, first.len()) {
             (true, _) => format!(
                 "nothing from {} reached {}",

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::always::AlwaysChecker;
 use super::announced::AnnouncedHistory;
 use super::assertions::AssertionsChecker;
+use super::availability::{self, AvailabilityChecker};
 use super::check_result::CheckResult;
 use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::converge::ConvergeChecker;
@@ -344,6 +345,7 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
         | PropertyCheck::Linearizable { .. }
         | PropertyCheck::AppendList { .. }
         | PropertyCheck::Recovery { .. }
+        | PropertyCheck::Available { .. }
         | PropertyCheck::Store { .. }
         | PropertyCheck::ServicesRecover
         | PropertyCheck::NoCrash
@@ -430,6 +432,10 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
         } => Box::new(super::store::StoreChecker::new(
             name, workload, node, *is_finite,
         )),
+        PropertyCheck::Available {
+            workload,
+            within_ns,
+        } => Box::new(AvailabilityChecker::new(name, plan, workload, *within_ns)),
         PropertyCheck::ServicesRecover => Box::new(ServicesChecker::new(name, plan)),
         PropertyCheck::Custom { checker } => custom::create(checker, name).unwrap_or_else(|| {
             let reason = format!("this program has not registered the checker `{checker}`");
@@ -512,6 +518,7 @@ pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
         PropertyCheck::NoHang { .. } => PropertyKind::NoHang,
         PropertyCheck::Progress { .. } | PropertyCheck::ServicesRecover => PropertyKind::Liveness,
         PropertyCheck::Store { .. } => super::store::KIND,
+        PropertyCheck::Available { .. } => availability::KIND,
         PropertyCheck::Recovery { goal, .. } => recovery::kind(*goal),
         PropertyCheck::Converge { .. } => PropertyKind::Convergence,
         PropertyCheck::Unique { .. } => PropertyKind::Uniqueness,

@@ -13,6 +13,7 @@ pub mod always;
 pub mod analysis;
 mod announced;
 pub mod assertions;
+mod availability;
 pub mod check_result;
 pub mod checker;
 pub mod checkers;
@@ -58,6 +59,8 @@ pub mod window;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use availability::{ATTEMPT_EVENT, MAJORITY_EVENT};
 pub use check_result::CheckResult;
 pub use checker::{RunEnd, RunEndKind, StartupFailure};
 pub use checkers::Checkers;

@@ -203,6 +203,25 @@ pub struct HistoryStep {
     pub value: ExactJson,
 }
 
+impl HistoryStep {
+    /// Whether the operation that this step invokes may change data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        let is_read = |micro_op: &ExactJson| match micro_op {
+            ExactJson::Array(parts) => {
+                matches!(parts.first(), Some(ExactJson::String(name)) if name == "r")
+            }
+            _ => false,
+        };
+        match (self.f.as_str(), &self.value) {
+            ("read" | "final-read" | "poll" | "drain", _) => false,
+            ("txn", ExactJson::Array(micro_ops)) => !micro_ops.iter().all(is_read),
+            _ => true,
+        }
+    }
+}
+
 /// The type of a history record, as in Jepsen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryStepKind {

@@ -32,6 +32,31 @@ struct WorkloadStatus {
     disagreements: u64,
     /// The latest result of the servers' own checks.
     check: Option<ServerCheck>,
+    #[serde(default)]
+    throughput: WriteLatencies,
+}
+
+/// The best median latency of writes before the quiet period, and the latest in it.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+struct WriteLatencies {
+    before_ns: Option<u64>,
+    after_ns: Option<u64>,
+    is_back: bool,
+}
+
+impl std::fmt::Display for WriteLatencies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (
+            self.after_ns.map(human_duration),
+            self.before_ns.map(human_duration),
+        ) {
+            (Some(after), Some(before)) => {
+                write!(f, "a write takes {after}, against {before} before")
+            }
+            (Some(after), None) => write!(f, "a write takes {after}"),
+            (None, _) => f.write_str("too few writes have succeeded to measure their speed"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -47,7 +72,9 @@ enum ServerCheck {
 
 pub(super) const fn kind(goal: RecoveryGoal) -> PropertyKind {
     match goal {
-        RecoveryGoal::WritesResume | RecoveryGoal::FinalRead => PropertyKind::Liveness,
+        RecoveryGoal::WritesResume | RecoveryGoal::FinalRead | RecoveryGoal::ThroughputReturns => {
+            PropertyKind::Liveness
+        }
         RecoveryGoal::ReplicasAgree => PropertyKind::Convergence,
         RecoveryGoal::ServersConsistent => PropertyKind::Convergence,
     }
@@ -99,6 +126,13 @@ impl RecoveryChecker {
         let keys = counted(self.status.keys_read.unwrap_or(0), "key", "keys");
         let what = match self.goal {
             RecoveryGoal::WritesResume => "a write succeeded".to_owned(),
+            RecoveryGoal::ThroughputReturns if self.status.throughput.before_ns.is_none() => {
+                let why = "too few writes succeeded before the quiet period to measure their speed";
+                let mut result = CheckResult::inconclusive(&self.name, kind(self.goal), why);
+                result.unreached = true;
+                return result;
+            }
+            RecoveryGoal::ThroughputReturns => self.status.throughput.to_string(),
             RecoveryGoal::FinalRead => format!("read back {keys}"),
             RecoveryGoal::ReplicasAgree => format!("all servers agreed on {keys}"),
             RecoveryGoal::ServersConsistent => return self.checked_servers(reached),
@@ -159,6 +193,9 @@ impl RecoveryChecker {
             (RecoveryGoal::WritesResume, _) if let Some(error) = &self.status.refusal => {
                 format!("a server that took writes beside others takes none: {error}")
             }
+            (RecoveryGoal::ThroughputReturns, _) if self.status.writes_resumed => {
+                self.status.throughput.to_string()
+            }
             (_, None) => {
                 return inconclusive(
                     "the run ended before the workload; lengthen the `quiet` period",
@@ -177,6 +214,7 @@ impl RecoveryChecker {
                 FailureCause::Stall("one server's writes fail".to_owned())
             }
             RecoveryGoal::WritesResume => FailureCause::Sole(FindingKind::Liveness),
+            RecoveryGoal::ThroughputReturns => FailureCause::Stall("writes stay slow".to_owned()),
             RecoveryGoal::ServersConsistent => FailureCause::Anomaly("hashes differ".to_owned()),
             _ if self.status.disagreements > 0 => {
                 FailureCause::Anomaly("servers disagree".to_owned())
@@ -200,6 +238,7 @@ impl Checker for RecoveryChecker {
                 {
                     let is_reached = match self.goal {
                         RecoveryGoal::WritesResume => true,
+                        RecoveryGoal::ThroughputReturns => status.throughput.is_back,
                         RecoveryGoal::FinalRead | RecoveryGoal::ReplicasAgree => {
                             status.keys_read.is_some()
                         }

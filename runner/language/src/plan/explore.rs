@@ -52,11 +52,13 @@ pub enum SearchTechnique {
     Calm,
     /// Runs seeds with many aimed faults, each as soon as the system has recovered from the last.
     Dense,
+    /// Starts dense timelines from states in which one server is far behind.
+    Lag,
 }
 
 impl SearchTechnique {
     /// All techniques.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Corpus,
         Self::Environment,
         Self::Sequences,
@@ -67,6 +69,7 @@ impl SearchTechnique {
         Self::FirstStart,
         Self::Calm,
         Self::Dense,
+        Self::Lag,
     ];
 
     /// The name in scenarios and reports.
@@ -83,6 +86,7 @@ impl SearchTechnique {
             Self::FirstStart => "first-start",
             Self::Calm => "calm",
             Self::Dense => "dense",
+            Self::Lag => "lag",
         }
     }
 }

@@ -14,6 +14,8 @@ mod network;
 mod node;
 mod operation;
 mod process;
+mod role;
+mod tolerance;
 
 use std::collections::BTreeMap;
 
@@ -32,10 +34,12 @@ pub use disk::{DiskAction, DiskOpFilter};
 pub use interrupt::InterruptAction;
 pub use maintenance::{ActionMethod, ActionSpec, ActionUse};
 pub use memory::MemoryAction;
-pub use network::{FrameFilter, NetworkAction, PartitionLayout};
+pub use network::{FrameFilter, NetworkAction, PartitionLayout, PartitionShape};
 pub use node::{CrashState, NodeAction};
 pub use operation::{ConnectionFilter, InjectableError, OperationAction};
 pub use process::ProcessAction;
+pub use role::{FOLLOWER_SET, LEADER, LiveSet, RoleEvidence, RoleSpec};
+pub use tolerance::{FaultSizes, Upgrade};
 
 #[doc(hidden)]
 pub use crate::compat::plan_fault::*;
@@ -71,6 +75,15 @@ pub struct FaultPlan {
     /// Makes the plan a regression test, whose seeds inject these faults in different ways.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variations: Option<FaultVariations>,
+    /// The roles that move between nodes, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<String, RoleSpec>,
+    /// The node sets that the run narrows each time they are used, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub live_sets: BTreeMap<String, LiveSet>,
+    /// Whether a fault may give a server new addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_addresses: bool,
     /// The canary of a run of `--canaries`. Such a run is never stored.
     #[doc(hidden)]
     #[serde(skip)]
@@ -124,6 +137,9 @@ pub struct ScheduledFaults {
     pub trigger: FaultTrigger,
     /// The faults, in injection order.
     pub faults: Vec<FaultSpec>,
+    /// The name of a fault that must begin before each time that the trigger fires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
 }
 
 /// The condition on which scheduled faults are injected.
@@ -221,6 +237,13 @@ pub enum TriggerSignal {
         #[schemars(with = "Vec<String>")]
         kinds: Vec<FaultKind>,
     },
+    /// A node takes a role.
+    Role {
+        /// The role's name.
+        name: String,
+    },
+    /// The fault that the trigger follows begins.
+    Followed,
 }
 
 /// A single scheduled fault.
@@ -234,6 +257,16 @@ pub struct FaultSpec {
     /// How long the fault lasts. If absent, it is instantaneous or lasts until healed, depending on
     /// the action.
     pub duration: Option<DurationRange>,
+    /// Set if workloads write as fast as they can while the fault lasts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub surge: Option<WriteSurge>,
+}
+
+/// Writes at full speed, which leave the target of a fault behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WriteSurge {
+    /// The number of successful writes after which the fault ends.
+    pub writes: Option<u64>,
 }
 
 /// How many nodes of a set a fault affects.
@@ -283,6 +316,12 @@ pub struct FaultGenerator {
     pub until_ns: u64,
     /// The range of each fault's duration.
     pub duration: DurationRange,
+    /// Whether a search may exceed that range, because the scenario has not chosen it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_ended: bool,
+    /// The sizes of its faults, if it stands for a `tolerates` block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sizes: Option<FaultSizes>,
 }
 
 /// Limits on concurrent faults. A fault that would exceed them is postponed.

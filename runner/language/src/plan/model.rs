@@ -119,15 +119,18 @@ impl Plan {
         last.filter(|_| self.nodes.iter().any(|node| !node.volumes.is_empty()))
     }
 
-    /// Whether a node's programs wait for the host at each boot: for other nodes, or because they may have
-    /// completed before.
+    /// Whether a node's programs wait for the host at each boot: for other nodes, a `join` or an
+    /// address, or because they may have completed before.
     #[must_use]
     pub fn awaits_start(&self, node: &NodeSpec) -> bool {
         let mut guests = node
             .workloads
             .iter()
             .filter_map(|process| self.guests.get(&process.guest));
-        !node.depends_on.is_empty() || guests.any(GuestSpec::may_complete)
+        node.is_spare
+            || self.faults.moves_addresses
+            || !node.depends_on.is_empty()
+            || guests.any(GuestSpec::may_complete)
     }
 
     /// The programs of a node that may be jobs although nothing marks them. Faults wait for them, because a
@@ -145,7 +148,9 @@ impl Plan {
             "seed",
             "setup",
         ];
-        let is_exempt = node.runs_suite || self.has(ModelRule::JobsOfAnyName) && node.is_client();
+        let is_exempt = node.runs_suite
+            || node.is_spare
+            || self.has(ModelRule::JobsOfAnyName) && node.is_client();
         let has_grace = self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !is_exempt;
         let names = node.workloads.iter().map(|process| process.guest.as_str());
         names.filter(move |name| {
@@ -461,6 +466,9 @@ pub struct NodeSpec {
     /// are ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_suite: bool,
+    /// Whether its programs wait for a `join`, or else for the quiet period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_spare: bool,
 }
 
 /// A rate: `count` events per `per_ns` nanoseconds.

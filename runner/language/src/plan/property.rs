@@ -184,6 +184,8 @@ pub enum PropertyCheck {
         workload: String,
         goal: RecoveryGoal,
     },
+    /// While a majority of a workload's servers is healthy, a write succeeds at least this often.
+    Available { workload: String, within_ns: u64 },
     /// The store that a workload drives on `node` recovers from each fault with all that it has promised.
     /// The run ends with a workload that `is_finite`.
     Store {

@@ -48,6 +48,9 @@ pub struct ForkSpec {
     /// Whether workloads send their load in bursts around each fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bursts: Option<bool>,
+    /// Whether one server is cut off under full load, in place of the faults of a dense timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<bool>,
     /// A fault at a call site: the numbers of the node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,
@@ -59,6 +62,15 @@ pub struct ForkSpec {
     #[schemars(skip)]
     #[doc(hidden)]
     pub start: StartSpec,
+}
+
+impl ForkSpec {
+    /// Whether a dense timeline begins here, or goes on after a server has fallen behind.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn starts_dense_faults(&self) -> bool {
+        matches!((self.dense, self.lag), (Some(true), _) | (_, Some(false)))
+    }
 }
 
 /// Changes to the first start of a cluster.

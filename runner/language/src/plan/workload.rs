@@ -217,6 +217,9 @@ pub struct WorkloadSpec {
     /// Whether the servers check their own data at the end.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub checks_servers: bool,
+    /// Whether it probes each server during an outage, and goes on until its throughput has returned.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub checks_availability: bool,
 }
 
 /// What a workload must achieve in the quiet period.
@@ -231,4 +234,6 @@ pub enum RecoveryGoal {
     ReplicasAgree,
     /// The servers' own checks find no damage, and their hashes are equal.
     ServersConsistent,
+    /// Writes are about as fast as they have been before.
+    ThroughputReturns,
 }

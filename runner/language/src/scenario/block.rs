@@ -320,6 +320,11 @@ pub fn merge(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock {
         out.fields
             .retain(|field| !is_source_key(field) && !CRATE_ONLY_KEYS.contains(&field.key.name));
     }
+    if over.section.name == "tolerates" {
+        // A file that leaves out the included faults and then states its own promises wants their faults.
+        out.fields
+            .retain(|field| field.key.name != "standard-faults");
+    }
     let mut cleared: Vec<&'static str> = Vec::new();
     for field in &over.fields {
         merge_field(&mut out, field, &mut cleared);

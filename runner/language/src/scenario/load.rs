@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::access::{HostAccess, ScenarioDir, host_access};
 use super::block::{BlockField, FieldValue, ScenarioBlock, merge};
@@ -12,7 +13,7 @@ use super::source::{self, ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, 
 use super::suggest::did_you_mean;
 use super::tree::{RawValue, TreeEntry};
 use super::validate::BlockValidator;
-use super::vocab::{NEWEST_MODEL, ROOT};
+use super::vocab::{NEWEST_MODEL, ROOT, TOLERATES};
 use super::{kdl, matrix, toml, verbatim};
 
 /// The maximum nesting depth of includes.
@@ -129,6 +130,27 @@ fn preloads(block: &ScenarioBlock) -> Vec<BlockField> {
         _ => Vec::new(),
     };
     block.fields.iter().flat_map(of_field).collect()
+}
+
+/// Leaves only the checks and the versions of a `tolerates` block.
+fn withhold_standard_faults(file: &mut ScenarioBlock) {
+    let key = TOLERATES
+        .key("standard-faults", false)
+        .expect("the vocabulary has the key");
+    for field in file
+        .fields
+        .iter_mut()
+        .filter(|field| field.key.name == "tolerates")
+    {
+        if let FieldValue::Block(block) = &mut field.value.value {
+            let value = Spanned::new(FieldValue::Bool(false), block.span);
+            Arc::make_mut(block).fields.push(BlockField {
+                key,
+                key_span: field.key_span,
+                value,
+            });
+        }
+    }
 }
 
 fn load_as(
@@ -449,6 +471,9 @@ impl ScenarioLoader<'_> {
         let dropped = file.block("faults").filter(|_| left_out("faults"));
         let preloads = dropped.map(|faults| preloads(faults));
         file.fields.extend(preloads.unwrap_or_default());
+        if left_out("faults") {
+            withhold_standard_faults(&mut file);
+        }
         file.fields.retain(|field| !left_out(field.key.name));
         Some(file)
     }

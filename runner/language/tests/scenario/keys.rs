@@ -342,7 +342,7 @@ fn every_key_of_include_changes_the_plan() {
     let base = dir.path().join("base.kdl");
     let text = r#"scenario {
         tag "a"; ready after="1s"; run seed=2; explore seed=2; shard 2; properties { no-hang #false }
-        faults { quiet "1s" }; matrix { axis "description" "one" "two" }
+        faults { quiet "1s" }; tolerates; matrix { axis "description" "one" "two" }
         workload "set" client="redis" on="n1"
     }"#;
     std::fs::write(&base, text).unwrap();

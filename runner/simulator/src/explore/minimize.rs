@@ -16,7 +16,7 @@ use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::minimize_stats::{MinimizePass, MinimizeStats};
 use super::reproducer::{Reproducer, ScheduledFault, has_source};
-use super::shrink::{plainer_triggers, shrink};
+use super::shrink::{plainer_triggers, shrink, with_roles};
 use crate::outcome::time::counted;
 use crate::plan::model::ForkSpec;
 use crate::run::injector::{ENVIRONMENT, FaultCall};
@@ -243,6 +243,12 @@ pub fn minimize_timeline<E>(
     for index in 0..best.faults.as_ref().map_or(0, Vec::len) {
         best = minimizer
             .first_failing(MinimizePass::Shrink, &plainer_triggers(&best, index))?
+            .unwrap_or(best);
+    }
+    let each = (0..best.faults.as_ref().map_or(0, Vec::len)).map(Some);
+    for only in [None].into_iter().chain(each) {
+        best = minimizer
+            .first_failing(MinimizePass::Shrink, &with_roles(&best, only))?
             .unwrap_or(best);
     }
     Ok(Some(Minimized {

@@ -57,7 +57,7 @@ impl ScheduledFault {
 
     /// The fault inside its trigger, as an entry of a `faults` block.
     pub(super) fn to_kdl(&self) -> NodeBuilder {
-        let trigger = match (&self.cue, FaultCall::of(&self.fault)) {
+        let trigger = match (&self.cue, FaultCall::for_scenario(&self.fault)) {
             (None, Some(call)) => call
                 .to_kdl()
                 .prop("start", (self.at_ns > 0).then(|| duration(self.at_ns))),
@@ -94,14 +94,32 @@ impl ScheduledFault {
             let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
             let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
                 "throttle" if has_source(fault, ENVIRONMENT) => true,
-                _ => has_source(fault, SEQUENCE),
+                _ => has_source(fault, SEQUENCE) && !fault.details.named.contains_key("writes"),
             };
             let is_same = |begun: &InjectedFault| {
                 may_end_early(begun)
                     && (begun.max_duration_ns.is_some() || has_source(begun, ENVIRONMENT))
                     && (&begun.name, &begun.affected_nodes) == (&fault.name, &fault.affected_nodes)
             };
-            if fault.is_start() {
+            let has = |detail: &str| fault.details.named.contains_key(detail);
+            if fault.is_start() && has("fault") {
+                // Explicit faults have no names, so this `heal` becomes the duration of the one it ends.
+            } else if has("healed") {
+                let lasted_ns = fault
+                    .details
+                    .named
+                    .get("lasted_ns")
+                    .and_then(|ns| ns.as_u64())
+                    .unwrap_or(0);
+                let is_ended = |it: &&mut Self| {
+                    (&it.fault.name, &it.fault.affected_nodes)
+                        == (&fault.name, &fault.affected_nodes)
+                        && it.at_ns <= at_ns.saturating_sub(lasted_ns)
+                };
+                if let Some(step) = faults.iter_mut().rfind(is_ended) {
+                    step.fault = step.fault.clone().lasting(lasted_ns);
+                }
+            } else if fault.is_start() {
                 let ahead_ns = FaultCall::of(fault).map_or(0, |_| TRAP_STOP_NS + ARM_AHEAD_NS);
                 faults.push(Self::at(at_ns.saturating_sub(ahead_ns), fault.clone()));
             } else if may_end_early(fault)
@@ -206,7 +224,7 @@ impl Reproducer {
     /// When its forks begin the quiet period of a run of `plan`, at the latest.
     #[doc(hidden)]
     pub fn latest_quiet_ns(&self, plan: &Plan) -> u64 {
-        let dense = self.forks.iter().filter(|fork| fork.dense == Some(true));
+        let dense = self.forks.iter().filter(|fork| fork.starts_dense_faults());
         let moved = dense.filter_map(|fork| Some(fork.at_ns.saturating_add(fork.quiet_after_ns?)));
         moved.fold(plan.faults.quiet_from_ns, u64::max)
     }
@@ -233,6 +251,7 @@ impl Reproducer {
             .saturating_sub(plan.faults.quiet_from_ns);
         for fork in &mut self.forks {
             (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
+            fork.lag = None;
             (fork.calm, fork.dense, fork.probe, fork.quiet_after_ns) = Default::default();
         }
         self
@@ -402,6 +421,7 @@ fn run_node(
             .prop("calm", fork.calm)
             .prop("dense", fork.dense)
             .prop("bursts", fork.bursts)
+            .prop("lag", fork.lag)
             .prop("quiet-after", fork.quiet_after_ns.map(duration))
             .children(
                 fork.probe

@@ -357,6 +357,8 @@ impl Search {
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
+        let usable_end_ns = (is_usable && !summary.over).then_some(summary.at_ns);
+        let node_id = node_id.or_else(|| self.admit_lag(&branch, usable_end_ns, novelty.edges));
         let length_ns = summary
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
@@ -499,6 +501,7 @@ impl Search {
         let planned = self.planned.iter().map(|branch| branch.from);
         candidates
             .chain(self.portfolio.sites.node_ids())
+            .chain(self.portfolio.lag.node_ids())
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

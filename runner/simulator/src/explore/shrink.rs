@@ -48,6 +48,18 @@ pub(super) fn plainer_triggers(base: &Reproducer, index: usize) -> Vec<Reproduce
     counted.chain([None]).filter_map(variant).collect()
 }
 
+/// The variant that names roles instead of nodes, which survives a rebuild: in all faults, or `only` in one.
+pub(super) fn with_roles(base: &Reproducer, only: Option<usize>) -> Vec<Reproducer> {
+    let mut candidate = base.clone();
+    for (index, scheduled) in candidate.faults.iter_mut().flatten().enumerate() {
+        let details = &mut scheduled.fault.details.named;
+        if details.contains_key("role") && only.is_none_or(|only| only == index) {
+            details.insert("by_role".to_owned(), true.into());
+        }
+    }
+    Vec::from_iter((candidate != *base).then_some(candidate))
+}
+
 /// Ranges that cover `0..count` as a whole, then in halves, in quarters, and so on down to single
 /// indices.
 fn chunk_ranges(count: usize) -> impl Iterator<Item = std::ops::Range<usize>> {

@@ -205,6 +205,7 @@ impl SearchTree {
             calm: Some(hints.calm).filter(|now| *now != before.calm),
             dense: Some(hints.dense).filter(|now| *now != before.dense),
             bursts: Some(hints.bursts).filter(|now| *now != before.bursts),
+            lag: Some(hints.lag).filter(|now| *now != before.lag),
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
             quiet_after_ns: new_seed(StreamTopic::Faults).and(hints.quiet_after_ns),
             ..ForkSpec::default()

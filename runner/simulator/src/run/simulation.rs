@@ -123,6 +123,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         calm,
         dense,
         bursts,
+        lag,
         probe,
         quiet_after_ns,
         start: _,
@@ -152,6 +153,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     hints.calm = calm.unwrap_or(hints.calm);
     hints.dense = dense.unwrap_or(hints.dense);
     hints.bursts = bursts.unwrap_or(hints.bursts);
+    hints.lag = lag.unwrap_or(hints.lag);
     hints.probe = probe.or(hints.probe);
     hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
     tape.set_hints(hints);

@@ -245,7 +245,9 @@ impl CanaryTrial {
                 name: name.clone(),
                 action,
                 duration: Some((PLACEBO_NS, PLACEBO_NS).into()),
+                surge: None,
             }],
+            follows: None,
             name,
         });
         plan

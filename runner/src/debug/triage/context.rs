@@ -102,6 +102,9 @@ fn promise(plan: &Plan, check: &PropertyCheck) -> Option<String> {
             RecoveryGoal::WritesResume => {
                 "Once the faults have ended, the system accepts writes again."
             }
+            RecoveryGoal::ThroughputReturns => {
+                "Once the faults have ended, writes are about as fast as before."
+            }
             RecoveryGoal::FinalRead => "Once the faults have ended, all data can be read.",
             RecoveryGoal::ReplicasAgree => {
                 "Once the faults have ended, all servers return the same data."
@@ -110,6 +113,9 @@ fn promise(plan: &Plan, check: &PropertyCheck) -> Option<String> {
                 "The servers' own consistency checks find no damage."
             }
         },
+        PropertyCheck::Available { .. } => {
+            "The system takes writes while a majority of its servers is healthy."
+        }
         PropertyCheck::History { check, .. } => return Some(history_promise(check)),
         PropertyCheck::ServicesRecover => {
             "Once the faults have ended, every server runs and is healthy."

@@ -64,6 +64,19 @@ impl InFlightQueue {
         self.next += 1;
     }
 
+    pub(super) fn expedite(
+        &mut self,
+        arrival: VirtTime,
+        is_chosen: impl Fn(VirtTime, &[u8]) -> bool,
+    ) {
+        for queue in &mut self.nodes {
+            let chosen = queue.extract_if(.., |(due, _), frame| is_chosen(*due, &frame.bytes.0));
+            let chosen =
+                Vec::from_iter(chosen.map(|((_, number), frame)| ((arrival, number), frame)));
+            queue.extend(chosen);
+        }
+    }
+
     /// When the next frame arrives at `node`.
     pub fn first(&self, node: usize) -> Option<VirtTime> {
         self.nodes[node].keys().next().map(|(arrival, _)| *arrival)

@@ -209,6 +209,15 @@ impl Fabric {
         }
     }
 
+    /// Makes the frames that `is_chosen` selects by their arrival and bytes arrive at `arrival`, in order.
+    pub(super) fn expedite(
+        &mut self,
+        arrival: VirtTime,
+        is_chosen: impl Fn(VirtTime, &[u8]) -> bool,
+    ) {
+        self.in_flight.expedite(arrival, is_chosen);
+    }
+
     /// When the next frame arrives at `node`.
     pub fn next_arrival(&self, node: usize) -> Option<VirtTime> {
         self.in_flight.first(node)

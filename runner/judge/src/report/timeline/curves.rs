@@ -6,6 +6,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Number, Value, json};
 
 use crate::outcome::text;
+use crate::outcome::traffic::{ClientTraffic, TrafficInterval};
 
 /// Maximum points per curve. Beyond that, every second point is dropped.
 const MAX_POINTS: usize = 4_000;
@@ -27,6 +28,26 @@ struct ValueCurve {
 }
 
 impl ValueCurves {
+    /// Adds the clients' throughput, errors and latency. A leading space sorts them first.
+    pub fn add_traffic(&mut self, node: usize, traffic: &ClientTraffic) {
+        let per_second =
+            |count: u64| count.saturating_mul(1_000_000_000) / traffic.interval_ns.max(1);
+        for (number, interval) in (0_u64..)
+            .zip(&traffic.intervals)
+            .chain([(traffic.intervals.len() as u64, &TrafficInterval::default())])
+        {
+            let at = number.saturating_mul(traffic.interval_ns);
+            self.add(" ok/s", node, at, &per_second(interval.ok).into());
+            self.add(" errors/s", node, at, &per_second(interval.errors).into());
+            self.add(
+                " latency ms",
+                node,
+                at,
+                &interval.latency_ns.div_ceil(1_000_000).into(),
+            );
+        }
+    }
+
     /// Records a published value. Non-numeric and unchanged values are ignored.
     pub fn add(&mut self, key: &str, node: usize, at: u64, value: &Value) {
         let Value::Number(number) = value else { return };

@@ -89,7 +89,7 @@ impl RunTimeline {
             let (interface, arrival) = copy.split_first_chunk::<4>()?;
             let arrival = u64::from_le_bytes(*arrival.first_chunk()?);
             let to = node(u32::from_le_bytes(*interface))?;
-            Some((to, Some(arrival).filter(|time| *time != u64::MAX)))
+            Some((to, Some(arrival).filter(|time| *time < UNKNOWN_ARRIVAL_NS)))
         });
         let copies: Vec<(usize, Option<u64>)> = copies.collect();
         let at = u64::try_from(packet.timestamp.as_nanos()).unwrap_or(u64::MAX);
@@ -193,6 +193,9 @@ pub fn describe_frame(frame: &[u8]) -> Option<String> {
         (_, None) => sized("Ethernet".to_owned(), frame.len()),
     }
 }
+
+/// A frame that is lost, or that `connection-hold` has taken, is captured with at least this arrival time.
+const UNKNOWN_ARRIVAL_NS: u64 = 1 << 60;
 
 #[cfg(test)]
 mod tests {

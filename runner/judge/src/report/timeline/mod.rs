@@ -171,6 +171,12 @@ impl RunTimeline {
                 self.phases.push((at, text::line(phase, 40)));
                 (MarkKind::Phase, event.summary())
             }
+            RunEventKind::Traffic { client, traffic } => {
+                if let Some(node) = self.node_index(client) {
+                    self.curves.add_traffic(node, traffic);
+                }
+                return;
+            }
             RunEventKind::Checkpoint { .. } | RunEventKind::Exercised { .. } => return,
             RunEventKind::Verdict { .. } => (MarkKind::Event, event.summary()),
         };

@@ -133,6 +133,13 @@ impl FaultEffect {
             _ => self.kind().name(),
         };
         match self.scope() {
+            FaultScope::Networks([])
+                if let Self::Network(NetworkAction::Heal {
+                    fault: Some(name), ..
+                }) = self =>
+            {
+                format!("{kind} {name}")
+            }
             FaultScope::Networks(networks) => format!("{kind} {}", networks.join(",")),
             FaultScope::Nodes(target) => format!("{kind} {}", describe_target(target)),
         }

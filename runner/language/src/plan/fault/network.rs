@@ -48,6 +48,47 @@ pub enum PartitionLayout {
         #[serde(default = "all_nodes")]
         among: String,
     },
+    /// Into a shape with random nodes.
+    Partial {
+        /// The shape.
+        shape: PartitionShape,
+        /// The name of the node set that takes it.
+        among: String,
+    },
+    /// Into explicit sides, each of which reaches only the one before and the one after it.
+    Ring {
+        /// The name of each side's node set, in the order written.
+        sides: Vec<String>,
+    },
+}
+
+/// A partial partition, in which some nodes still reach both ends of a cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum PartitionShape {
+    /// Two nodes lose each other.
+    Link,
+    /// There are two sides, and one node that reaches both.
+    Bridge,
+    /// Each node reaches only its two neighbors.
+    Ring,
+    /// One node can send, but receives nothing.
+    Inbound,
+}
+
+impl PartitionShape {
+    /// All shapes.
+    pub const ALL: [Self; 4] = [Self::Link, Self::Bridge, Self::Ring, Self::Inbound];
+
+    /// The fewest nodes that can have this shape.
+    #[must_use]
+    pub const fn least_nodes(self) -> usize {
+        match self {
+            Self::Link | Self::Inbound => 2,
+            Self::Bridge => 3,
+            Self::Ring => 4,
+        }
+    }
 }
 
 /// The name of the set of all nodes.
@@ -70,8 +111,12 @@ pub enum NetworkAction {
         split: PartitionLayout,
         one_way: bool,
     },
-    /// Ends all faults on the networks.
-    Heal { networks: Vec<String> },
+    /// Ends all faults on the networks, or only those called `fault`.
+    Heal {
+        networks: Vec<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fault: Option<String>,
+    },
     /// Adds a fixed delay, and optional jitter, to frames.
     Latency {
         frames: FrameFilter,
@@ -125,8 +170,16 @@ impl NetworkAction {
                 split: lower.split(block)?,
                 one_way: block.bool("one-way"),
             },
+            NetworkKind::Heal if block.has("fault") => {
+                lower.reject_keys(block, &["network"], "can't be combined with `fault`");
+                Self::Heal {
+                    networks: Vec::new(),
+                    fault: lower.fault_reference(block, "fault"),
+                }
+            }
             NetworkKind::Heal => Self::Heal {
                 networks: lower.affected_networks(block)?,
+                fault: None,
             },
             NetworkKind::Latency => Self::Latency {
                 frames: lower.frames(block)?,
@@ -187,7 +240,7 @@ impl NetworkAction {
 
     pub(super) fn scope(&self) -> FaultScope<'_> {
         FaultScope::Networks(match self {
-            Self::Partition { networks, .. } | Self::Heal { networks } => networks,
+            Self::Partition { networks, .. } | Self::Heal { networks, .. } => networks,
             Self::Latency { frames, .. }
             | Self::Jitter { frames, .. }
             | Self::Bandwidth { frames, .. }
@@ -207,7 +260,11 @@ impl NetworkAction {
                 ..
             } => Some(target),
             Self::Partition {
-                split: PartitionLayout::Sides { .. } | PartitionLayout::Groups { .. },
+                split:
+                    PartitionLayout::Sides { .. }
+                    | PartitionLayout::Groups { .. }
+                    | PartitionLayout::Partial { .. }
+                    | PartitionLayout::Ring { .. },
                 ..
             }
             | Self::Heal { .. }

@@ -102,12 +102,18 @@ pub enum NodeAction {
     Kill {
         target: FaultTarget,
         restart_after: Option<DurationRange>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        new_disks: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        new_address: bool,
     },
     /// Starts stopped nodes and resets running ones. `guest` replaces their first guest from then on.
     Restart {
         target: FaultTarget,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         guest: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        grace_ns: Option<u64>,
     },
     /// Freezes nodes.
     Pause { target: FaultTarget },
@@ -140,8 +146,14 @@ impl NodeAction {
             NodeKind::Kill => Self::Kill {
                 target,
                 restart_after,
+                new_disks: lower.has_flag(block, "new-disks", ModelRule::Tolerances),
+                new_address: lower.new_address(block),
             },
             NodeKind::Restart => Self::Restart {
+                grace_ns: {
+                    lower.require_for_keys(ModelRule::Tolerances, block, &["grace"]);
+                    block.amount("grace")
+                },
                 guest: match block.spanned_text("guest") {
                     Some(guest) => Some(lower.upgrade(guest, &target.from)?),
                     None => None,

@@ -102,6 +102,8 @@ pub enum OperationAction {
     },
     /// Blocks one direction of a connection.
     ConnectionStall { connection: ConnectionFilter },
+    /// Delivers the data of one direction of a connection when the fault ends.
+    ConnectionHold { connection: ConnectionFilter },
     /// Resets a connection.
     ConnectionReset { connection: ConnectionFilter },
     /// Inverts bytes of a file.
@@ -150,6 +152,11 @@ impl OperationAction {
             OperationFaultKind::ConnectionStall => Self::ConnectionStall {
                 connection: connection()?,
             },
+            OperationFaultKind::ConnectionHold => {
+                let connection = connection()?;
+                lower.require(ModelRule::Tolerances, block.section.name, block.span)?;
+                Self::ConnectionHold { connection }
+            }
             OperationFaultKind::ConnectionReset => Self::ConnectionReset {
                 connection: connection()?,
             },
@@ -175,6 +182,7 @@ impl OperationAction {
             Self::CallError { .. } => OperationFaultKind::CallError,
             Self::ConnectionDelay { .. } => OperationFaultKind::ConnectionDelay,
             Self::ConnectionStall { .. } => OperationFaultKind::ConnectionStall,
+            Self::ConnectionHold { .. } => OperationFaultKind::ConnectionHold,
             Self::ConnectionReset { .. } => OperationFaultKind::ConnectionReset,
             Self::FileCorrupt { .. } => OperationFaultKind::FileCorrupt,
             Self::FileTruncate { .. } => OperationFaultKind::FileTruncate,
@@ -191,6 +199,7 @@ impl OperationAction {
             | Self::FileTruncate { target, .. } => target,
             Self::ConnectionDelay { connection, .. }
             | Self::ConnectionStall { connection }
+            | Self::ConnectionHold { connection }
             | Self::ConnectionReset { connection } => &connection.target,
         }
     }

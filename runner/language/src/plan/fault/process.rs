@@ -49,6 +49,8 @@ pub enum ProcessAction {
         command: Vec<String>,
         may_fail: bool,
     },
+    /// Starts the programs of spare nodes.
+    Join { target: FaultTarget },
 }
 
 impl ProcessAction {
@@ -72,6 +74,10 @@ impl ProcessAction {
                 process,
                 restart_after: block.range("restart-after").map(DurationRange::from),
             },
+            ProcessKind::Join => {
+                lower.check_spares(&target.from, block.span)?;
+                Self::Join { target }
+            }
             ProcessKind::ProcessPause => Self::ProcessPause { target, process },
             ProcessKind::ProcessRestart => Self::ProcessRestart {
                 target,
@@ -100,6 +106,7 @@ impl ProcessAction {
             Self::ProcessPause { .. } => ProcessKind::ProcessPause,
             Self::ProcessRestart { .. } => ProcessKind::ProcessRestart,
             Self::Exec { .. } => ProcessKind::Exec,
+            Self::Join { .. } => ProcessKind::Join,
         }
     }
 
@@ -110,6 +117,7 @@ impl ProcessAction {
             Self::ProcessKill { target, .. }
             | Self::ProcessPause { target, .. }
             | Self::ProcessRestart { target, .. }
+            | Self::Join { target }
             | Self::Exec { target, .. } => target,
         }
     }
@@ -122,6 +130,7 @@ impl ProcessAction {
             | Self::ProcessPause { process, .. }
             | Self::ProcessRestart { process, .. }
             | Self::Exec { process, .. } => process.as_ref(),
+            Self::Join { .. } => None,
         }
     }
 
@@ -134,7 +143,10 @@ impl ProcessAction {
     pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {
             Self::ProcessKill { restart_after, .. } => restart_after.as_ref(),
-            Self::ProcessPause { .. } | Self::ProcessRestart { .. } | Self::Exec { .. } => None,
+            Self::ProcessPause { .. }
+            | Self::ProcessRestart { .. }
+            | Self::Join { .. }
+            | Self::Exec { .. } => None,
         }
     }
 }

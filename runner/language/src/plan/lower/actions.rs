@@ -148,6 +148,8 @@ impl Lowerer<'_> {
             start_ns: 0,
             until_ns: window.quiet_from_ns,
             duration: (0, 0).into(),
+            is_open_ended: false,
+            sizes: None,
         })
     }
 }

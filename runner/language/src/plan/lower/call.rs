@@ -39,7 +39,12 @@ impl Lowerer<'_> {
     }
 
     /// Reports each of `keys` that the block has.
-    pub(super) fn reject_keys(&mut self, block: &ScenarioBlock, keys: &[&str], reason: &str) {
+    pub(in crate::plan) fn reject_keys(
+        &mut self,
+        block: &ScenarioBlock,
+        keys: &[&str],
+        reason: &str,
+    ) {
         for key in keys.iter().filter(|key| block.has(key)) {
             let diag = Diag::error(codes::CONFLICTING_KEYS, format!("`{key}` {reason}"));
             self.push(
@@ -102,7 +107,7 @@ impl Lowerer<'_> {
         if trigger.after {
             self.reject_keys(
                 block,
-                &["event", "console", "fault", "delay"],
+                &["event", "console", "fault", "role", "delay"],
                 match block.has("edge") {
                     true => "can't be combined with `edge`",
                     false => "can't be combined with `syscall`",

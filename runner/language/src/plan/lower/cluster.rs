@@ -244,6 +244,7 @@ impl Lowerer<'_> {
             networks: node.nics.iter().map(|n| n.network.clone()).collect(),
             disks: node.disks.iter().map(|d| d.name.clone()).collect(),
             guests: node.workloads.iter().map(|w| w.guest.clone()).collect(),
+            is_spare: node.is_spare,
         });
     }
 
@@ -321,6 +322,7 @@ impl Lowerer<'_> {
             hosts: self.extra_hosts(block),
             sysctls: self.sysctls(block),
             runs_suite: false,
+            is_spare: block.has("spare") && self.has_flag(block, "spare", ModelRule::Tolerances),
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Lowerer;
 use super::fault::TimedFault;
+use crate::plan::fault::NetworkAction;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTarget, FaultTrigger, NodeAction, NodePick,
     ScheduledFaults,
@@ -13,14 +14,13 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 use crate::scenario::units::duration;
-use crate::scenario::vocab::{Family, FaultKind, NetworkKind, NodeKind};
+use crate::scenario::vocab::{Family, FaultKind, NodeKind};
 
 /// The analysis is skipped if the number of (fault, node) pairs exceeds this.
 const MAX_WORK: usize = 1_000_000;
 
 const PAUSE: FaultKind = FaultKind::Node(NodeKind::Pause);
 const RESUME: FaultKind = FaultKind::Node(NodeKind::Resume);
-const HEAL: FaultKind = FaultKind::Network(NetworkKind::Heal);
 
 /// The statically known state of a node at one point of the schedule.
 #[derive(Default, Clone, Copy)]
@@ -61,14 +61,19 @@ impl Lowerer<'_> {
                 && s.faults.iter().any(|f| f.action.kind() == PAUSE)
         });
         let drawn_pauses = schedule.iter().flat_map(|s| &s.faults).any(|f| {
-            f.action.kind() == PAUSE && target(f).is_some_and(|t| t.pick != NodePick::All)
+            f.action.kind() == PAUSE
+                && target(f).is_some_and(|t| {
+                    t.pick != NodePick::All || self.live.sets.contains_key(&t.from)
+                })
         });
         let may_be_paused =
             pauses_elsewhere || drawn_pauses || random.iter().any(|g| g.kinds.contains(&PAUSE));
         let mut states: BTreeMap<usize, NodeAvailability> = BTreeMap::new();
         for timed in &timed_faults {
             let fault = &schedule[timed.scheduled].faults[timed.fault];
-            let Some(target) = target(fault).filter(|t| t.pick == NodePick::All) else {
+            let is_fixed =
+                |t: &&FaultTarget| t.pick == NodePick::All && !self.live.sets.contains_key(&t.from);
+            let Some(target) = target(fault).filter(is_fixed) else {
                 continue;
             };
             let mut warned = false;
@@ -170,7 +175,11 @@ impl Lowerer<'_> {
         }
         for timed in timed_faults {
             let fault = &schedule[timed.scheduled].faults[timed.fault];
-            if fault.action.kind() == HEAL && first >= timed.at_ns {
+            let heals_all = matches!(
+                fault.action,
+                FaultEffect::Network(NetworkAction::Heal { fault: None, .. })
+            );
+            if heals_all && first >= timed.at_ns {
                 let diag = Diag::warning(
                     codes::HEAL_WITHOUT_FAULT,
                     format!("no network fault begins before {}", duration(timed.at_ns)),

@@ -8,12 +8,12 @@ use super::enums::variant;
 use super::property::wants_service_checks;
 use super::{Lowerer, clip};
 use crate::plan::ModelRule;
-use crate::plan::fault::FaultVariations;
+use crate::plan::fault::{FaultBudget, FaultVariations, WriteSurge};
 use crate::plan::fault::{
     FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
 };
 use crate::plan::model::DurationRange;
-use crate::plan::workload::RECOVERY_NS;
+use crate::plan::workload::{RECOVERY_NS, SYSTEM_NODES};
 use crate::scenario::block::{BlockField, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -75,7 +75,42 @@ impl Lowerer<'_> {
         let block = body.block("faults").cloned();
         let block = block.as_deref().unwrap_or(&empty);
         let window = self.fault_window(body, block, duration_ns);
-        let budget = self.budget(block.block("budget").map(|b| &**b));
+        let mut budget = self.budget(block.block("budget").map(|b| &**b));
+        self.limit_to_tolerance(body, &mut budget);
+        self.declare_roles(body);
+        self.live.are_allowed = true;
+        let (mut schedule, timed_faults) = self.schedule(block, &window, &budget);
+        let random = self.generators(body, block, &window);
+        self.live.are_allowed = false;
+        self.check_conflicts(&schedule, &random, timed_faults, window.quiet_from_ns);
+        schedule.sort_by(|a, b| {
+            (earliest_time(&a.trigger), &a.name).cmp(&(earliest_time(&b.trigger), &b.name))
+        });
+        FaultPlan {
+            schedule,
+            random,
+            budget,
+            vary: self.has_flag(block, "vary", ModelRule::AimedFaults),
+            dense: self.has_flag(block, "dense", ModelRule::DenseTimelines),
+            quiet_from_ns: window.quiet_from_ns,
+            overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
+            exhaustive: self.exhaustive_kinds(block),
+            actions: self.action_specs(),
+            variations: block.block("variations").map(|it| variations(it)),
+            roles: std::mem::take(&mut self.live.roles),
+            live_sets: std::mem::take(&mut self.live.sets),
+            moves_addresses: self.moves_addresses,
+            canary: None,
+        }
+    }
+
+    /// Lowers the triggers, and lists the faults among them that have fixed times.
+    fn schedule(
+        &mut self,
+        block: &ScenarioBlock,
+        window: &FaultWindow,
+        budget: &FaultBudget,
+    ) -> (Vec<ScheduledFaults>, Vec<TimedFault>) {
         let (mut names, mut schedule, mut timed_faults) =
             (UniqueNames::default(), Vec::new(), Vec::new());
         let mut explicit: BTreeMap<String, Span> = BTreeMap::new();
@@ -88,11 +123,13 @@ impl Lowerer<'_> {
             if matches!(field.key.name, "budget" | "random" | "variations") {
                 continue;
             }
-            let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, &window)
-            else {
+            let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, window) else {
                 continue;
             };
+            self.live.has_firing_node =
+                matches!(trigger, FaultTrigger::After { .. } | FaultTrigger::Call(_));
             let faults = self.actions(trigger_block, &label, &mut names, &mut explicit);
+            self.live.has_firing_node = false;
             if faults.is_empty() {
                 self.report_empty_trigger(field.key.name, trigger_block);
                 continue;
@@ -110,7 +147,7 @@ impl Lowerer<'_> {
             let faults: Vec<FaultSpec> = faults
                 .into_iter()
                 .map(|(fault, span)| {
-                    self.check_budget(&fault, &budget, span, block);
+                    self.check_budget(&fault, budget, span, block);
                     fault
                 })
                 .collect();
@@ -129,29 +166,19 @@ impl Lowerer<'_> {
                 name,
                 trigger,
                 faults,
+                follows: self.fault_reference(trigger_block, "follows"),
             });
         }
-        let random = self.generators(block, &window);
-        self.check_conflicts(&schedule, &random, timed_faults, window.quiet_from_ns);
-        schedule.sort_by(|a, b| {
-            (earliest_time(&a.trigger), &a.name).cmp(&(earliest_time(&b.trigger), &b.name))
-        });
-        FaultPlan {
-            schedule,
-            random,
-            budget,
-            vary: self.has_flag(block, "vary", ModelRule::AimedFaults),
-            dense: self.has_flag(block, "dense", ModelRule::DenseTimelines),
-            quiet_from_ns: window.quiet_from_ns,
-            overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
-            exhaustive: self.exhaustive_kinds(block),
-            actions: self.action_specs(),
-            variations: block.block("variations").map(|it| variations(it)),
-            canary: None,
-        }
+        self.check_fault_references(&explicit);
+        (schedule, timed_faults)
     }
 
-    fn has_flag(&mut self, faults: &ScenarioBlock, key: &str, rule: ModelRule) -> bool {
+    pub(in crate::plan) fn has_flag(
+        &mut self,
+        faults: &ScenarioBlock,
+        key: &str,
+        rule: ModelRule,
+    ) -> bool {
         faults.bool(key) && self.require(rule, key, faults.span_of(key)).is_some()
     }
 
@@ -172,6 +199,19 @@ impl Lowerer<'_> {
             true => RECOVERY_NS.saturating_sub(quiet_ns),
             false => 0,
         }
+    }
+
+    fn surge(&mut self, fault: &ScenarioBlock) -> Option<WriteSurge> {
+        if !fault.has("writes") && !fault.bool("surge") {
+            return None;
+        }
+        self.require_for_keys(ModelRule::Tolerances, fault, &["surge", "writes"]);
+        if !self.sets.contains_key(SYSTEM_NODES) {
+            self.reject_keys(fault, &["surge", "writes"], "needs a `workload`");
+        }
+        Some(WriteSurge {
+            writes: fault.unsigned("writes"),
+        })
     }
 
     /// Records the block called `name` if it may stay without effect.
@@ -352,7 +392,24 @@ impl Lowerer<'_> {
             &["program", "file", "port", "site", "nth", "start"],
             "needs `syscall`",
         );
-        let (signal, label) = match (block.spanned_text("event"), block.has("console")) {
+        let (signal, label) = self.signal(block)?;
+        let on = self.nodes_of(block, "on")?;
+        let delay = block.range("delay").unwrap_or((0, 0)).into();
+        Some((
+            FaultTrigger::After {
+                signal,
+                on,
+                delay,
+                times: block.unsigned("times").unwrap_or(1),
+            },
+            label,
+        ))
+    }
+
+    /// What an `after` trigger waits for, with its label for default fault names.
+    fn signal(&mut self, block: &ScenarioBlock) -> Option<(TriggerSignal, String)> {
+        Some(match (block.spanned_text("event"), block.has("console")) {
+            _ if block.has("role") => self.role_signal(block)?,
             (event, console) if block.has("fault") => {
                 if event.is_some() || console {
                     let other = block.span_of(if console { "console" } else { "event" });
@@ -396,6 +453,9 @@ impl Lowerer<'_> {
                 let label = format!("@after {}", clip(block.text("console").unwrap_or_default()));
                 (TriggerSignal::Console { pattern }, label)
             }
+            (None, false) if let Some(name) = block.text("follows") => {
+                (TriggerSignal::Followed, format!("@after {}", clip(name)))
+            }
             (None, false) => {
                 self.push(
                     Diag::error(codes::MISSING_KEY, "`after` has nothing to wait for")
@@ -410,18 +470,7 @@ impl Lowerer<'_> {
                 );
                 return None;
             }
-        };
-        let on = self.nodes_of(block, "on")?;
-        let delay = block.range("delay").unwrap_or((0, 0)).into();
-        Some((
-            FaultTrigger::After {
-                signal,
-                on,
-                delay,
-                times: block.unsigned("times").unwrap_or(1),
-            },
-            label,
-        ))
+        })
     }
 
     /// Checks that `at_ns` is before the quiet period and the end of the run, and reports an error
@@ -526,6 +575,7 @@ impl Lowerer<'_> {
                         name,
                         action,
                         duration: fault.range("for").map(DurationRange::from),
+                        surge: self.surge(fault),
                     },
                     fault.span,
                 ));

@@ -4,8 +4,10 @@
 use chaosrun_chance::Chance;
 use std::collections::BTreeMap;
 
+use super::enums::choice;
 use super::{Lowerer, clip};
-use crate::plan::fault::{DiskOpFilter, FrameFilter, NodePick, PartitionLayout};
+use crate::plan::ModelRule;
+use crate::plan::fault::{DiskOpFilter, FrameFilter, NodePick, PartitionLayout, PartitionShape};
 use crate::plan::workload::SYSTEM_NODES;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -112,7 +114,7 @@ impl Lowerer<'_> {
 
     /// Reads how a partition divides the nodes.
     pub(in crate::plan) fn split(&mut self, block: &ScenarioBlock) -> Option<PartitionLayout> {
-        let written: Vec<&str> = ["side", "groups", "isolate"]
+        let written: Vec<&str> = ["side", "groups", "isolate", "shape"]
             .into_iter()
             .filter(|k| block.has(k))
             .collect();
@@ -121,7 +123,15 @@ impl Lowerer<'_> {
             true => self.fixed_set(&block.texts("among"), block.span_of("among"))?,
             false => SYSTEM_NODES.to_owned(),
         };
+        self.reject_live_set(&among, block.span_of("among"))?;
+        self.require_for_keys(ModelRule::Tolerances, block, &["shape"]);
         match written.as_slice() {
+            ["shape"] => self.partial(block, among),
+            ["side", "shape"] if block.text("shape") == Some("ring") && !block.has("among") => {
+                let sides = self.sides(block)?;
+                self.check_shape(block, PartitionShape::Ring, sides.len())?;
+                Some(PartitionLayout::Ring { sides })
+            }
             ["side"] if block.has("among") => {
                 self.push(
                     Diag::error(
@@ -134,7 +144,9 @@ impl Lowerer<'_> {
                 );
                 None
             }
-            ["side"] => self.sides(block),
+            ["side"] => Some(PartitionLayout::Sides {
+                sides: self.sides(block)?,
+            }),
             ["groups"] => {
                 let count = block.unsigned("groups")?;
                 let nodes = self.members(&among).len();
@@ -186,7 +198,9 @@ impl Lowerer<'_> {
         if among == SYSTEM_NODES {
             // The workload takes part if it is isolated itself, or is all that remains for the other side.
             let (isolated, system) = (self.members(&target.from), self.members(SYSTEM_NODES));
-            if isolated.last() > system.last() || target.pick == NodePick::All && isolated == system
+            let is_fixed = !self.live.sets.contains_key(&target.from);
+            if isolated.last() > system.last()
+                || is_fixed && target.pick == NodePick::All && isolated == system
             {
                 "all".clone_into(&mut among);
             }
@@ -194,7 +208,32 @@ impl Lowerer<'_> {
         Some(PartitionLayout::Isolate { target, among })
     }
 
-    fn sides(&mut self, block: &ScenarioBlock) -> Option<PartitionLayout> {
+    fn partial(&mut self, block: &ScenarioBlock, among: String) -> Option<PartitionLayout> {
+        let shape = choice(block, "shape")?;
+        self.check_shape(block, shape, self.members(&among).len())?;
+        Some(PartitionLayout::Partial { shape, among })
+    }
+
+    fn check_shape(
+        &mut self,
+        block: &ScenarioBlock,
+        shape: PartitionShape,
+        nodes: usize,
+    ) -> Option<()> {
+        let least = shape.least_nodes();
+        if nodes >= least {
+            return Some(());
+        }
+        let diag = Diag::error(
+            codes::TOO_FEW_NODES,
+            format!("this shape needs {least} nodes, not {nodes}"),
+        )
+        .label(block.span_of("shape"), "too few nodes");
+        self.push(diag.help("add nodes, or use `shape=\"link\"`"));
+        None
+    }
+
+    fn sides(&mut self, block: &ScenarioBlock) -> Option<Vec<String>> {
         let blocks: Vec<_> = block.blocks("side").cloned().collect();
         let mut seen: BTreeMap<usize, Span> = BTreeMap::new();
         let mut sides = Vec::new();
@@ -202,7 +241,9 @@ impl Lowerer<'_> {
             let span = side.span_of("node");
             let words: Vec<Spanned<String>> = side.texts("node");
             let set = self.fixed_set(&words, span)?;
-            let members = self.members(&set).to_vec();
+            let mut members = self.members(&set).to_vec();
+            // The run takes the nodes of a live side out of the others.
+            members.retain(|_| !self.live.sets.contains_key(&set));
             for member in members {
                 if let Some(first) = seen.insert(member, span) {
                     let name = self.nodes[member].name.clone();
@@ -228,7 +269,7 @@ impl Lowerer<'_> {
             );
             return None;
         }
-        Some(PartitionLayout::Sides { sides })
+        Some(sides)
     }
 
     pub(in crate::plan) fn disk_ops(&mut self, block: &ScenarioBlock) -> Option<DiskOpFilter> {

@@ -1,7 +1,8 @@
 //! Lowering of `random` fault generators and of the fault `budget`.
 
 use super::{Lowerer, clip};
-use crate::plan::fault::{FaultBudget, FaultGenerator, FaultSpec, NodePick};
+use crate::plan::ModelRule;
+use crate::plan::fault::{FaultBudget, FaultGenerator, FaultSpec, LiveSet, NodePick};
 use crate::plan::model::EventRate;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -41,7 +42,10 @@ impl Lowerer<'_> {
         let Some(target) = fault.action.unavailable_nodes() else {
             return;
         };
-        let size = self.members(&target.from).len() as u64;
+        let size = match self.live.sets.get(&target.from) {
+            Some(LiveSet::Holder(_) | LiveSet::Triggered) => 1,
+            live => self.members(&target.from).len() as u64 - u64::from(live.is_some()),
+        };
         let least = match target.pick {
             NodePick::All => size,
             NodePick::Any { count } => count,
@@ -66,6 +70,7 @@ impl Lowerer<'_> {
 
     pub(super) fn generators(
         &mut self,
+        body: &ScenarioBlock,
         block: &ScenarioBlock,
         window: &FaultWindow,
     ) -> Vec<FaultGenerator> {
@@ -97,6 +102,7 @@ impl Lowerer<'_> {
             let Some(mut target) = self.target_of(random, "target") else {
                 continue;
             };
+            self.reject_live_set(&target.from, random.span_of("target"));
             if random.bool("spare-tests") {
                 target.from = self.without_test_nodes(target.from);
             }
@@ -129,8 +135,11 @@ impl Lowerer<'_> {
                 start_ns,
                 until_ns,
                 duration: random.range("for").unwrap_or((0, 0)).into(),
+                is_open_ended: !random.has("for") && self.has(ModelRule::DistributedFaults),
+                sizes: None,
             });
         }
+        out.extend(self.standard_generators(body, window, &mut names));
         out.extend(self.action_generator(block, &out, window));
         out.sort_by(|a, b| a.name.cmp(&b.name));
         out

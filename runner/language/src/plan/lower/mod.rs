@@ -22,10 +22,12 @@ mod network;
 mod pattern;
 mod placeholder;
 mod property;
+mod role;
 mod run;
 mod selector;
 mod stack;
 mod suite;
+mod tolerance;
 mod volumes;
 mod workload;
 
@@ -59,6 +61,7 @@ struct NodeSymbol {
     networks: Vec<String>,
     disks: Vec<String>,
     guests: Vec<String>,
+    is_spare: bool,
 }
 
 /// The state of lowering one scenario: symbol tables, caches and diagnostics.
@@ -93,6 +96,10 @@ pub(super) struct Lowerer<'a> {
     pending_texts: Vec<placeholder::PendingText>,
     /// The scenario's Debian suite, if it sets one.
     suite: Option<String>,
+    /// What the selectors and steps of faults refer to.
+    live: role::LiveSelectors,
+    /// Whether a fault may give a server new addresses.
+    moves_addresses: bool,
     /// The machine model.
     model: u32,
 }
@@ -139,6 +146,8 @@ pub(super) fn lower(
         hashed: BTreeMap::new(),
         pending_texts: Vec::new(),
         suite: None,
+        live: role::LiveSelectors::default(),
+        moves_addresses: false,
         model,
     };
     lower_body(ctx, scenario, body)
@@ -146,6 +155,9 @@ pub(super) fn lower(
 
 fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -> CompiledPlan {
     ctx.suite(body);
+    ctx.moves_addresses = body
+        .block("tolerates")
+        .is_some_and(|it| it.bool("new-addresses"));
     ctx.guests(body);
     ctx.network_names(body);
     let mut nodes = ctx.nodes(body);

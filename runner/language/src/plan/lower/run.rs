@@ -274,7 +274,7 @@ impl Lowerer<'_> {
             );
         }
         self.require_for_keys(ModelRule::ShortAndCalmForks, fork, &["quiet-after", "calm"]);
-        self.require_for_keys(ModelRule::DenseTimelines, fork, &["dense", "bursts"]);
+        self.require_for_keys(ModelRule::DenseTimelines, fork, &["dense", "bursts", "lag"]);
         if !fork.has("faults") {
             self.reject_keys(fork, &["quiet-after", "calm"], "needs a seed in `faults`");
         }
@@ -291,6 +291,7 @@ impl Lowerer<'_> {
             calm: fork.field("calm").map(|_| fork.bool("calm")),
             dense: fork.field("dense").map(|_| fork.bool("dense")),
             bursts: fork.field("bursts").map(|_| fork.bool("bursts")),
+            lag: fork.field("lag").map(|_| fork.bool("lag")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
             quiet_after_ns: fork.amount("quiet-after"),
             start: StartSpec::default(),

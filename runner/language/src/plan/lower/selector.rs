@@ -46,7 +46,11 @@ impl Lowerer<'_> {
     }
 
     /// Registers a node set unless it exists already, and returns its name.
-    fn intern_set(&mut self, label: String, members: impl FnOnce() -> Vec<usize>) -> String {
+    pub(super) fn intern_set(
+        &mut self,
+        label: String,
+        members: impl FnOnce() -> Vec<usize>,
+    ) -> String {
         let name = if label.len() > MAX_SET_NAME {
             format!("set:{}", &blake3::hash(label.as_bytes()).to_hex()[..16])
         } else {
@@ -109,6 +113,10 @@ impl Lowerer<'_> {
                 .map(|w| Spanned::new(format!("{prefix}{}", w.value), w.span))
                 .collect();
             let (narrowed, _) = self.resolve_selectors(&words, block.span_of(key))?;
+            if from != "all" {
+                self.reject_live_set(&from, span)?;
+                self.reject_live_set(&narrowed, block.span_of(key))?;
+            }
             from = self.intersect(&from, &narrowed);
         }
         for (key, found) in [
@@ -287,12 +295,17 @@ impl Lowerer<'_> {
         let mut members: BTreeSet<usize> = BTreeSet::new();
         let mut labels: Vec<String> = Vec::new();
         let mut good = true;
+        let mut live = None;
         for word in words {
             match word.value.as_str() {
                 "all" => {}
                 "any" => pick = Some(NodePick::Any { count: 1 }),
                 "minority" => pick = Some(NodePick::Minority),
                 "majority" => pick = Some(NodePick::Majority),
+                _ if let Some(set) = self.live_set(word) => {
+                    labels.push(set.clone());
+                    live = Some(set);
+                }
                 _ => {
                     match self.resolve_selector(word) {
                         Some(found) => members.extend(found),
@@ -304,6 +317,12 @@ impl Lowerer<'_> {
         }
         if !good {
             return None;
+        }
+        if let Some(set) = live {
+            if labels.len() > 1 {
+                self.reject_live_set(&set, span)?;
+            }
+            return Some((set, pick));
         }
         if labels.is_empty() {
             return Some(("all".into(), pick));

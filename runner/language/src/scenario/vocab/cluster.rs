@@ -672,6 +672,12 @@ pub static NODE: SectionDef = SectionDef {
                 "The number of identical nodes: `node \"n\" replicas=3` defines n1, n2 and \
                  n3. As a selector, `n` matches all of them.",
             ),
+            key(
+                "spare",
+                ValueType::Bool,
+                "Whether its programs wait for a `join`, or else for the quiet period.",
+            )
+            .default("false"),
         ],
         MACHINE,
         STACK_KEYS,

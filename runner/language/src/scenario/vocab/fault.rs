@@ -10,6 +10,12 @@ pub(super) const OPTIONAL: KeyDef = key(
 )
 .default("false");
 
+const FOLLOWS: KeyDef = key(
+    "follows",
+    ValueType::Text,
+    "The `name` of a fault. The trigger waits for that fault to begin, and fires at most once each time.",
+);
+
 /// The `at` trigger.
 pub static AT: SectionDef = SectionDef {
     name: "at",
@@ -193,7 +199,7 @@ static BEFORE: SectionDef = SectionDef {
             )
             .default("1"),
         ],
-        &[OPTIONAL],
+        &[FOLLOWS, OPTIONAL],
         KINDS,
     ],
 };
@@ -215,6 +221,12 @@ pub static AFTER: SectionDef = SectionDef {
                  at most once per line and as soon as the text appears, even in a prompt \
                  without a line ending. An expression with `$` waits until the line ends or \
                  has been idle for 100 ms.",
+            ),
+            key(
+                "role",
+                ValueType::Text,
+                "A [role](PROMISES.md#roles). The trigger fires when a node takes it, and at the start \
+                 if one has it.",
             ),
             key(
                 "fault",
@@ -250,7 +262,7 @@ pub static AFTER: SectionDef = SectionDef {
         ],
         CALL,
         OCCURRENCE,
-        &[OPTIONAL],
+        &[FOLLOWS, OPTIONAL],
         KINDS,
     ],
 };
@@ -301,7 +313,8 @@ pub static RANDOM: SectionDef = SectionDef {
         key(
             "for",
             ValueType::DurationRange,
-            "The duration of each fault.",
+            "The duration of each fault. Without this key, a search may also keep a node away until the \
+             others have reacted, or until it is far behind.",
         )
         .default("100ms..3s"),
         key(

@@ -14,6 +14,7 @@ mod property;
 mod root;
 mod setting;
 mod suite;
+mod tolerance;
 mod workload;
 
 pub use cluster::{
@@ -30,6 +31,7 @@ pub use kinds::{
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};
 pub use root::{AXIS, DECIDE, FORK, INCLUDE, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT};
+pub(crate) use tolerance::TOLERATES;
 pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS};
 
 #[doc(hidden)]

@@ -98,6 +98,8 @@ const BODY: &[KeyDef] = &[
         "When a node counts as ready. Scenario time starts when all nodes are ready.",
     ),
     key("start", ValueType::Block(&START), "Changes to the first start, before all nodes are ready."),
+    key("tolerates", ValueType::Block(&super::TOLERATES), "The faults that the system promises to survive."),
+    key("role", ValueType::Named(&super::tolerance::ROLE), "A role that moves between nodes.").many(),
     key("faults", ValueType::Block(&FAULTS), "The faults to inject, and when."),
     key("properties", ValueType::Block(&PROPERTIES), "The conditions that a run must satisfy."),
     key(
@@ -192,6 +194,7 @@ pub static INCLUDE: SectionDef = SectionDef {
                 "run",
                 "shard",
                 "tag",
+                "tolerates",
                 "workload",
             ]),
             "Blocks of the included file to ignore.",
@@ -499,6 +502,12 @@ pub static FORK: SectionDef = SectionDef {
             ValueType::Bool,
             "Whether workloads send their load in [bursts](design/search.md#load-in-bursts) around each \
              fault.",
+        ),
+        key(
+            "lag",
+            ValueType::Bool,
+            "Whether one server is cut off under full load, so that it [falls \
+             behind](design/search.md#lagging-members).",
         ),
         key(
             "probe",

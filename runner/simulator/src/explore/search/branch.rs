@@ -98,7 +98,7 @@ impl Witness {
         for fork in self
             .forks
             .iter_mut()
-            .filter(|fork| fork.dense == Some(true))
+            .filter(|fork| fork.starts_dense_faults())
         {
             let own_ns = length_ns.saturating_sub(fork.at_ns).saturating_add(1);
             fork.quiet_after_ns = fork.quiet_after_ns.map(|ns| ns.min(own_ns));

@@ -11,6 +11,7 @@ use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
+use super::stages::LagRoots;
 use super::stages::{ForkStage, StageId, StartStage};
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
@@ -23,6 +24,7 @@ use crate::plan::model::{
 };
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
+use crate::run::injector::allows_lag;
 use crate::run::injector::{allows_dense_faults, least_downtime_ns, restarts_at_once};
 use crate::run::observed::ObservedState;
 use crate::validation::require;
@@ -72,6 +74,8 @@ pub struct Portfolio {
     filters: Vec<SiteFilter>,
     #[serde(default)]
     pub(super) edges: EdgeTable,
+    #[serde(default, skip_serializing_if = "LagRoots::is_empty")]
+    pub(super) lag: LagRoots,
     /// The next crash to try in the first start of each kind of server.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub(super) start_crashes: VecDeque<StartCrash>,
@@ -125,6 +129,7 @@ fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
         SearchTechnique::Edges => plan.has(ModelRule::EdgeTriggers),
         SearchTechnique::FirstStart => plan.has(ModelRule::StartChanges),
         SearchTechnique::Calm => plan.has(ModelRule::ShortAndCalmForks),
+        SearchTechnique::Lag => allows_lag(plan) && ShortTimelines::for_plan(plan).is_some(),
         SearchTechnique::Dense => plan.has(ModelRule::DenseTimelines) && allows_dense_faults(plan),
         _ => true,
     }
@@ -179,6 +184,7 @@ fn weight_of(
         SearchTechnique::Corpus => 8,
         _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
         SearchTechnique::Dense if is_dense_main_stage(plan, explore) => 96,
+        SearchTechnique::Lag => 24 * u64::from(is_selected || is_dense_main_stage(plan, explore)),
         SearchTechnique::Dense => 24 * u64::from(is_selected || is_dense_default(plan, explore)),
         SearchTechnique::Sequences | SearchTechnique::CallSites | SearchTechnique::CrashStates
             if is_dense_main_stage(plan, explore) =>

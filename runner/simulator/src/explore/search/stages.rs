@@ -2,6 +2,7 @@
 
 mod dense;
 mod forks;
+mod lag;
 mod probes;
 mod seeds;
 mod starts;
@@ -14,6 +15,7 @@ use crate::plan::model::SearchTechnique;
 use dense::DenseStage;
 pub(super) use dense::MAX_EXTENSION_NS;
 pub(super) use forks::{ForkStage, LongRun};
+pub(super) use lag::LagRoots;
 use probes::ProbeStage;
 pub(super) use seeds::SeedStage;
 pub(super) use starts::StartStage;
@@ -58,6 +60,7 @@ pub(super) enum StageId {
     Forks(ForkStage),
     Starts(StartStage),
     Dense,
+    Lag,
 }
 
 impl StageId {
@@ -74,6 +77,7 @@ impl StageId {
             Some(SearchTechnique::Edges) => Self::Probes(ProbeStage::Edges),
             Some(SearchTechnique::FirstStart) => Self::Starts(StartStage::Crash),
             Some(SearchTechnique::Dense) => Self::Dense,
+            Some(SearchTechnique::Lag) => Self::Lag,
             Some(SearchTechnique::Corpus) => return None,
         })
     }
@@ -85,6 +89,7 @@ impl StageId {
             Self::Forks(stage) => stage,
             Self::Starts(stage) => stage,
             Self::Dense => &DenseStage,
+            Self::Lag => &lag::LagStage,
         }
     }
 }

@@ -19,7 +19,8 @@ impl Search {
             "the size of a round is out of range",
         )?;
         require(settings.grid_ns > 0, "the interval of snapshots is zero")?;
-        self.tree.validate(settings.end_ns)?;
+        self.tree
+            .validate(settings.end_ns.saturating_add(MAX_EXTENSION_NS))?;
         let mut nodes = self
             .in_use()
             .into_iter()

@@ -94,8 +94,14 @@ impl RunController<'_> {
             summary.faults,
             (end == RunEndReason::Complete).then_some(&results),
         ));
-        self.recorder
-            .add(self.seq + 1, now, None, RunEventKind::Exercised { account });
+        let last_events = self
+            .traffic
+            .to_event(self.plan)
+            .into_iter()
+            .chain([RunEventKind::Exercised { account }]);
+        for (seq, event) in (self.seq + 1..).zip(last_events) {
+            self.recorder.add(seq, now, None, event);
+        }
         let (events, events_dropped) = self.recorder.finish();
         let mut outcome = RunOutcome {
             notes: Vec::new(),

@@ -34,12 +34,14 @@ use super::monitor::rate_limit::TokenBucket;
 use super::monitor::readiness::ReadinessMonitor;
 use super::monitor::start_order::StartOrder;
 use super::monitor::startup::StartupMonitor;
+use super::monitor::traffic::TrafficMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{FailedToStart, RunEndReason};
 use super::peaks::PeakTracker;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
+use crate::property::MAJORITY_EVENT;
 use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, RunPhase,
 };
@@ -65,6 +67,7 @@ pub(super) struct RunController<'a> {
     consoles: Vec<LogExcerpt<u8>>,
     lost: LostEvidence,
     operations: OperationMonitor,
+    traffic: TrafficMonitor,
     lifecycles: Vec<LifecycleTracker>,
     /// The sequence number of the last observation or event.
     seq: u64,
@@ -136,6 +139,7 @@ impl<'a> RunController<'a> {
             consoles: empty_consoles(plan),
             lost: LostEvidence::new(plan),
             operations: OperationMonitor::default(),
+            traffic: TrafficMonitor::new(plan),
             lifecycles: vec![LifecycleTracker::default(); nodes],
             seq: 0,
             now_ns: 0,
@@ -217,6 +221,7 @@ impl<'a> RunController<'a> {
     pub fn restart_account(&mut self) {
         self.injector.control.ledger.restart();
         self.operations.restart();
+        self.traffic.longest_outage_ns = 0;
     }
 
     /// Completes the account of the faults. `results` are those of a run that reached its end.
@@ -226,6 +231,7 @@ impl<'a> RunController<'a> {
         results: Option<&[CheckResult]>,
     ) -> ExerciseAccount {
         self.operations.complete(self.plan, &mut faults, results);
+        faults.longest_outage_ns = self.traffic.longest_outage_ns;
         faults
     }
 
@@ -378,7 +384,30 @@ impl<'a> RunController<'a> {
             None => self.injector.control.take_startup_actions(),
         };
         commands.extend(self.apply_actions(actions));
+        self.follow_majority();
         commands
+    }
+
+    /// Tells the checkers and the monitor which servers are healthy, if that may have changed.
+    fn follow_majority(&mut self) {
+        if self.ready_ns.is_none() || !self.injector.take_change_of_health(self.since_ready()) {
+            return;
+        }
+        let majority = self.injector.healthy_majority().filter(|_| !self.quiet);
+        self.traffic.set_majority(self.now_ns, majority.is_some());
+        if self
+            .plan
+            .workloads()
+            .any(|workload| workload.checks_availability)
+        {
+            let (name, details) = (MAJORITY_EVENT.to_owned(), serde_json::json!(majority));
+            self.emit(
+                self.now_ns,
+                None,
+                None,
+                ObservationKind::Event { name, details },
+            );
+        }
     }
 
     /// Takes the commands that the world must execute before those of [`Self::due_commands`].

@@ -19,11 +19,20 @@ use crate::property::observation::{
     HistoryStep, HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind,
     StuckKind,
 };
+use crate::property::{ATTEMPT_EVENT, MAJORITY_EVENT};
 use crate::run::injector::BURST_PROCESS;
 use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
 use crate::run::logs::excerpt::LogExcerpt;
 use crate::run::observed::ObservedValue;
+
+const RELAYED_EVENTS: [&str; 5] = [
+    SUITE_EVENT,
+    OUTPUT_EVENT,
+    PORTS_EVENT,
+    ATTEMPT_EVENT,
+    MAJORITY_EVENT,
+];
 
 impl RunController<'_> {
     /// Dispatches one event of the world.
@@ -118,8 +127,9 @@ impl RunController<'_> {
         if self.readiness.on_console_line(node, line) {
             self.emit_node_change(time, node, NodeChange::Ready);
         }
-        if let Some(ready) = self.ready_ns {
-            let since = time.saturating_sub(ready);
+        let since_ready = self.ready_ns.map(|ready| time.saturating_sub(ready));
+        self.injector.on_role_line(since_ready, node, line);
+        if let Some(since) = since_ready {
             self.injector
                 .observe(since, node, GuestActivity::Console(line));
         }
@@ -179,6 +189,10 @@ impl RunController<'_> {
             {
                 self.injector
                     .excuse_casualty(self.since_ready(), node, report);
+            }
+            if let ObservationKind::Publish { key, value } = &kind {
+                let at = self.ready_ns.map(|ready| time.saturating_sub(ready));
+                self.injector.on_role_value(at, node, key, value);
             }
             if let ObservationKind::History(step) = &kind {
                 self.on_history_step(time, node, step);
@@ -261,6 +275,7 @@ impl RunController<'_> {
 
     fn on_history_step(&mut self, time: u64, node: usize, step: &HistoryStep) {
         self.lost.history_step(self.plan, &step.history);
+        self.traffic.on_history_step(time, node, step);
         self.operations
             .on_history_step(&self.plan.nodes[node].name, step);
         let at = self.ready_ns.map_or(0, |ready| time.saturating_sub(ready));
@@ -407,7 +422,7 @@ impl RunController<'_> {
         // The console has that output, and the properties have the results.
         let is_relayed = matches!(
             &observation.kind,
-            ObservationKind::Event { name, .. } if [SUITE_EVENT, OUTPUT_EVENT, PORTS_EVENT].contains(&&**name)
+            ObservationKind::Event { name, .. } if RELAYED_EVENTS.contains(&&**name)
         );
         // The log has the faults that cause these.
         let is_burst = match &observation.kind {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::property::json::ExactJson;
 use crate::property::observation::{HistoryStep, HistoryStepKind};
 
 /// Guests can invent any number of clients.
@@ -16,20 +15,7 @@ pub(crate) struct Acknowledgements {
     /// The latest invocation of a write that has succeeded.
     latest_ns: Option<u64>,
     is_new: bool,
-}
-
-fn is_write(step: &HistoryStep) -> bool {
-    let is_read = |micro_op: &ExactJson| match micro_op {
-        ExactJson::Array(parts) => {
-            matches!(parts.first(), Some(ExactJson::String(name)) if name == "r")
-        }
-        _ => false,
-    };
-    match (step.f.as_str(), &step.value) {
-        ("read" | "final-read" | "poll" | "drain", _) => false,
-        ("txn", ExactJson::Array(micro_ops)) => !micro_ops.iter().all(is_read),
-        _ => true,
-    }
+    pub(super) count: u64,
 }
 
 impl Acknowledgements {
@@ -37,7 +23,7 @@ impl Acknowledgements {
         let client = (node, step.process);
         let invoked_ns = self.pending.remove(&client);
         match (step.step, invoked_ns) {
-            (HistoryStepKind::Invoke, _) if is_write(step) && self.pending.len() < MAX_PENDING => {
+            (HistoryStepKind::Invoke, _) if step.is_write() && self.pending.len() < MAX_PENDING => {
                 self.pending.insert(client, at);
             }
             (HistoryStepKind::Ok, Some(invoked_ns)) => self.on_success(invoked_ns),
@@ -49,6 +35,7 @@ impl Acknowledgements {
     pub fn on_success(&mut self, invoked_ns: u64) {
         self.latest_ns = self.latest_ns.max(Some(invoked_ns));
         self.is_new = true;
+        self.count += 1;
     }
 
     pub(super) const fn has_any(&self) -> bool {

@@ -77,6 +77,10 @@ impl BudgetUsage {
             .is_some_and(|nodes| nodes.contains(&node))
     }
 
+    pub fn is_impaired(&self, node: usize) -> bool {
+        self.impaired.values().any(|nodes| nodes.contains(&node))
+    }
+
     pub fn end(&mut self, id: u64) {
         self.impaired.remove(&id);
     }

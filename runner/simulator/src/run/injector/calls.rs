@@ -68,6 +68,14 @@ pub(super) struct CallTraps {
     pub injected: bool,
 }
 
+impl CallTraps {
+    /// Whether the plan's trigger with this index is armed.
+    pub fn has_trigger(&self, trigger: usize) -> bool {
+        let mut purposes = self.armed.values().map(|(_, purpose)| purpose);
+        purposes.any(|it| matches!(it, TrapPurpose::Trigger { index, .. } if *index == trigger))
+    }
+}
+
 /// The call at which a fault was injected. It is stored in the fault's details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FaultCall {
@@ -86,6 +94,17 @@ pub(crate) struct FaultCall {
 impl FaultCall {
     pub fn of(fault: &InjectedFault) -> Option<Self> {
         Self::deserialize(fault.details.named.get("call")?).ok()
+    }
+
+    /// Like [`Self::of`], but with a role in place of the node if the fault has one in its place.
+    pub fn for_scenario(fault: &InjectedFault) -> Option<Self> {
+        let mut call = Self::of(fault)?;
+        if let Some(role) = crate::kdl_writer::role_selector(fault)
+            && fault.subject() == Some(&call.node)
+        {
+            call.node = role;
+        }
+        Some(call)
     }
 
     /// Whether this is a coverage edge, which only its `site` identifies.
@@ -161,6 +180,7 @@ pub(super) fn hold(name: &str, ns: u64) -> FaultSpec {
             target: one_of("all"),
         }),
         duration: Some((ns, ns).into()),
+        surge: None,
     }
 }
 
@@ -307,14 +327,30 @@ impl FaultInjector<'_> {
         };
         let mut next = OperationCommand::Disarm { id };
         match purpose {
+            TrapPurpose::Trigger { index, .. }
+                if let FaultTrigger::Call(call) = &self.plan.faults.schedule[index].trigger
+                    && !self.roles.selects(self.plan, &call.on, event.node) =>
+            {
+                // Traps wait on all nodes that could have a role.
+                self.calls.armed.insert(id, (trap.clone(), purpose));
+                next = OperationCommand::ArmTrap {
+                    node: event.node,
+                    id,
+                    trap,
+                };
+            }
             TrapPurpose::Trigger { index, fired } => {
                 let (scheduled, fired) = (&self.plan.faults.schedule[index], fired + 1);
                 self.control.ledger.count_firing(&scheduled.name);
+                self.roles.triggered = Some(event.node);
                 scheduled
                     .faults
                     .iter()
                     .for_each(|fault| self.start_or_skip(at, fault));
-                if matches!(&scheduled.trigger, FaultTrigger::Call(call) if fired < call.times) {
+                self.roles.triggered = None;
+                if scheduled.follows.is_none()
+                    && matches!(&scheduled.trigger, FaultTrigger::Call(call) if fired < call.times)
+                {
                     self.calls
                         .armed
                         .insert(id, (trap.clone(), TrapPurpose::Trigger { index, fired }));

@@ -7,6 +7,7 @@ use chaosrun_protocol::control::Role;
 use serde_json::{Value, json};
 
 use super::kinds::{RunningAction, process_name};
+use super::membership::CleanReboot;
 use super::{FaultAction, FaultInjector};
 use crate::plan::fault::{FaultEffect, ProcessAction};
 use crate::property::observation::{InitObservation, ProcessExitStatus};
@@ -132,7 +133,12 @@ impl FaultInjector<'_> {
         } = report
             && self.plan.guests.contains_key(process)
         {
-            self.control.nodes.get_mut(node).expect_restart();
+            self.roles.vacate(node);
+            let status = self.control.nodes.get_mut(node);
+            status.expect_restart();
+            if let Some(CleanReboot::Stopping { programs, .. }) = &mut status.reboot {
+                *programs = programs.saturating_sub(1);
+            }
         }
         // Commands with the same name start in the order in which they were requested.
         let (process, pid) = match report {

@@ -1,6 +1,6 @@
 //! The injector's part in running containers: requests to a booting init, and pauses that guests ask for.
 
-use chaosrun_protocol::setup::{BOOT_GUEST, START_PROGRAMS, SYNC_DISKS};
+use chaosrun_protocol::setup::{BOOT_GUEST, SYNC_DISKS};
 
 use super::control::NodeControl;
 use super::queue::ScheduledEvent;
@@ -13,11 +13,6 @@ impl NodeControl<'_> {
     pub(crate) fn choose_guest(&mut self, node: usize) {
         let guest = self.nodes.get_mut(node).guest.clone();
         self.run_built_in(node, BOOT_GUEST, Vec::from_iter(guest));
-    }
-
-    /// Lets a waiting node start its programs.
-    pub(crate) fn start_programs(&mut self, node: usize) {
-        self.run_built_in(node, START_PROGRAMS, Vec::new());
     }
 
     /// Takes the requests to init that are pending before the cluster is ready.

@@ -7,16 +7,21 @@
 //!
 //! Decisions fall on fixed ticks or at traps, so they do not depend on where windows end.
 
+mod lag;
+mod late;
+mod recovery;
 mod sites;
 mod steps;
+mod timeouts;
 
 use std::collections::BTreeSet;
 
-use chaosrun_vmm::trace::{CallEvent, CallTrap};
+use chaosrun_vmm::trace::{CallEvent, CallKind, CallTrap};
 
 use super::calls::{TrapPurpose, mounted_disk};
 use super::queue::ScheduledEvent;
-use super::storm::log_uniform_over;
+use crate::scenario::vocab::FaultKind;
+
 use super::{FaultInjector, SEQUENCE};
 use sites::{KnownSites, SiteCandidate};
 pub(super) use steps::DenseStep;
@@ -29,14 +34,10 @@ pub(super) const WARM_UP_NS: u64 = 250 * MS;
 const WIDEN_EVERY_NS: u64 = 40 * MS;
 /// After this long, any call will do, and after twice as long the fault needs none.
 const AIM_PATIENCE_NS: u64 = 500 * MS;
-/// The longest wait for a server that restarts, and then for a write, is half the quiet period or this.
-const RECOVERY_PATIENCE_NS: u64 = 5_000 * MS;
-/// A server that has stopped by itself for this long is not going to reboot.
-const EXIT_PATIENCE_NS: u64 = 1_000 * MS;
 /// A fault that lasts this long gives the other servers time to take over.
 const LONG_FAULT_NS: u64 = 2_000 * MS;
-/// The range of the time between two faults if no client reports its writes.
-const BLIND_REST_NS: (u64, u64) = (400 * MS, 1_600 * MS);
+/// Writes have stalled if none that began this recently has succeeded.
+const STALL_NS: u64 = 1_000 * MS;
 /// The most sites at which a second fault waits.
 const MAX_FOLLOW_UP_SITES: usize = 8;
 /// A second fault follows one in this many first calls at a site.
@@ -53,6 +54,8 @@ struct Strike {
     reactions_left: Option<u64>,
     /// Whether the next fault may begin before this one ends, once a write has succeeded.
     may_overlap: bool,
+    /// The first reactions that still count as measurements of a timeout.
+    measurements_left: u64,
 }
 
 impl Strike {
@@ -64,6 +67,7 @@ impl Strike {
             linger_ns: Some(0),
             reactions_left: None,
             may_overlap: false,
+            measurements_left: 0,
         }
     }
 }
@@ -88,6 +92,29 @@ enum DensePhase {
     },
     Striking(Strike),
     InSequence,
+    /// A server stays away until the tape changes.
+    Lagging,
+}
+
+/// A fault that continues another: a rolling restart, an outage in a row, or what makes a message late.
+#[derive(Debug, Clone, Copy)]
+struct PlannedStrike {
+    step: DenseStep,
+    node: usize,
+    /// The kind that it must have, if it repeats one.
+    kind: Option<FaultKind>,
+    duration_ns: Option<u64>,
+}
+
+impl PlannedStrike {
+    const fn drawn(step: DenseStep, node: usize) -> Self {
+        Self {
+            step,
+            node,
+            kind: None,
+            duration_ns: None,
+        }
+    }
 }
 
 /// A second fault, which waits for a site that is not routine.
@@ -113,6 +140,16 @@ pub(super) struct DenseState {
     overlapped: BTreeSet<u64>,
     /// The time of the last crash, if another fault is to follow while its node restarts.
     overlapped_crash_ns: Option<u64>,
+    /// Whether a server has shown rare activity since the last tick.
+    has_reacted: bool,
+    /// The times after which servers have reacted to an outage.
+    timeouts: Vec<u64>,
+    /// The faults that are to follow without aim, last first.
+    planned: Vec<PlannedStrike>,
+    lag: lag::LagState,
+    late_message: Option<late::LateMessage>,
+    /// Whether the partition that is being drawn may be partial.
+    allows_partial: bool,
     /// The kinds of faults that it has injected.
     tried: BTreeSet<DenseStep>,
     /// The number of its crashes, and the nodes at which they were aimed.
@@ -123,6 +160,7 @@ pub(super) struct DenseState {
 impl DenseState {
     /// Reports [rare activity](crate::run::activity) of a server.
     pub const fn on_reaction(&mut self) {
+        self.has_reacted = true;
         if let DensePhase::Striking(Strike {
             reactions_left: Some(left),
             ..
@@ -130,6 +168,14 @@ impl DenseState {
         {
             *left = left.saturating_sub(1);
         }
+    }
+
+    pub const fn is_on(&self) -> bool {
+        !matches!(self.phase, DensePhase::Off)
+    }
+
+    pub const fn wants_partial_partition(&self) -> bool {
+        self.allows_partial
     }
 
     pub const fn is_in_sequence(&self) -> bool {
@@ -148,15 +194,25 @@ impl FaultInjector<'_> {
 
     /// Whether the run must report all calls to [`Self::on_call`].
     pub(crate) const fn watches_calls(&self) -> bool {
-        !matches!(self.dense.phase, DensePhase::Off)
+        self.dense.is_on() || self.roles.needs_calls && self.control.now < self.quiet_from_ns
     }
 
     /// Whether that includes reads, which show the files that a restart relies on.
     pub(crate) fn watches_reads(&self) -> bool {
-        self.watches_calls() && !self.are_servers_back()
+        self.dense.is_on() && !self.are_servers_back()
     }
 
     pub(crate) fn on_call(&mut self, event: &CallEvent) {
+        self.roles.count_call(self.plan, event);
+        if !self.dense.is_on() {
+            return;
+        }
+        if event.call.kind == CallKind::Accept && self.plan.is_server(event.node) {
+            self.dense
+                .late_message
+                .iter_mut()
+                .for_each(late::LateMessage::on_connection);
+        }
         let is_on_disk = mounted_disk(self.plan, event).is_some();
         if self.plan.is_server(event.node)
             && (self.dense.sites).add(
@@ -174,7 +230,13 @@ impl FaultInjector<'_> {
         self.stop_dense();
         if self.is_dense() && now < self.quiet_from_ns {
             self.await_recovery(now);
-            self.queue.add(now + WARM_UP_NS, ScheduledEvent::DenseTick);
+            let delay_ns = if self.dense.lag.has_laggard() {
+                TICK_NS
+            } else {
+                WARM_UP_NS
+            };
+            self.queue.add(now + delay_ns, ScheduledEvent::DenseTick);
+            self.schedule_role_tick(now);
         }
     }
 
@@ -182,6 +244,7 @@ impl FaultInjector<'_> {
         self.disarm_dense_traps();
         self.queue.remove_first(ScheduledEvent::DenseTick);
         self.dense.phase = DensePhase::Off;
+        self.dense.planned.clear();
     }
 
     fn disarm_dense_traps(&mut self) {
@@ -198,8 +261,11 @@ impl FaultInjector<'_> {
 
     pub(super) fn on_dense_tick(&mut self, at: u64) {
         self.queue.add(at + TICK_NS, ScheduledEvent::DenseTick);
+        let has_reacted = std::mem::take(&mut self.dense.has_reacted);
+        self.check_late_message(at, has_reacted);
+        self.check_laggard(at);
         match self.dense.phase {
-            DensePhase::Off => {}
+            DensePhase::Off | DensePhase::Lagging => {}
             DensePhase::InSequence => self.hurry_sequence(at),
             DensePhase::Recovering { since_ns, are_back } => {
                 self.check_recovery(at, since_ns, are_back)
@@ -207,7 +273,10 @@ impl FaultInjector<'_> {
             DensePhase::Resting { until_ns } if at < until_ns => {}
             DensePhase::Resting { .. } => self.aim_next_fault(at),
             DensePhase::Aiming { step, since_ns, .. } => self.widen_aim(at, step, at - since_ns),
-            DensePhase::Striking(strike) => self.check_strike(at, strike),
+            DensePhase::Striking(mut strike) => {
+                self.measure_timeout(at, &mut strike, has_reacted);
+                self.check_strike(at, strike);
+            }
         }
         self.aim_follow_up(at);
     }
@@ -239,64 +308,16 @@ impl FaultInjector<'_> {
         self.dense.phase = DensePhase::Striking(Strike::until_write(last_step_ns));
     }
 
-    fn patience_ns(&self) -> u64 {
-        let quiet_ns = (self.plan.run.duration_ns).saturating_sub(self.plan.faults.quiet_from_ns);
-        RECOVERY_PATIENCE_NS.max(quiet_ns / 2)
-    }
-
-    /// Waits for the servers that restart, and meanwhile may inject a fault at the others.
-    fn await_servers(&mut self, at: u64, since_ns: u64) {
-        let nodes = &self.control.nodes;
-        let mut absent = (0..self.plan.nodes.len())
-            .filter(|node| self.plan.is_server(*node) && !nodes.is_serving(*node))
-            .peekable();
-        let are_back = absent.peek().is_none();
-        let are_gone = !are_back
-            && at - since_ns >= EXIT_PATIENCE_NS
-            && absent.all(|node| nodes.has_exited(node));
-        if are_gone && self.index.has_workloads() && self.is_short() {
-            // Only the quiet period starts them again, so another timeline is the better use of the time.
-            self.move_quiet_period(at, at + 1);
-        } else if are_back || are_gone || at - since_ns >= self.patience_ns() {
-            self.dense.overlapped_crash_ns = None;
-            self.dense.phase = DensePhase::Recovering {
-                since_ns: at,
-                are_back: true,
-            };
-        } else if let Some(crash_ns) = self.dense.overlapped_crash_ns
-            && self.acknowledgements.has_one_since(crash_ns)
-        {
-            // The system has just shown that it can do without the node, and is now made to rely on it.
-            self.dense.overlapped_crash_ns = None;
-            if let Some(step) = self.draw_dense_step(at, &DenseStep::DURING_RESTART) {
-                self.aim(at, step);
-            }
-        }
-    }
-
-    fn check_recovery(&mut self, at: u64, since_ns: u64, are_back: bool) {
-        let is_overdue = at - since_ns >= self.patience_ns();
-        let has_workloads = self.index.has_workloads();
-        if !self.awaited_faults().is_empty() || at < self.calls.held_until || self.holds_faults() {
-            self.await_recovery(at);
-        } else if !are_back {
-            self.await_servers(at, since_ns);
-        } else if self.acknowledgements.has_one_since(since_ns) {
-            self.aim_next_fault(at);
-        } else if !has_workloads && !self.acknowledgements.has_any() {
-            let (min_ns, max_ns) = BLIND_REST_NS;
-            let until_ns = at + log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
-            self.dense.phase = DensePhase::Resting { until_ns };
-        } else if is_overdue && has_workloads && self.is_short() {
-            // Another crash could revive a system that is stuck, and so hide that from the final checks.
-            self.move_quiet_period(at, at + 1);
-        } else if is_overdue {
-            self.aim_next_fault(at);
-        }
-    }
-
     fn aim_next_fault(&mut self, at: u64) {
         self.disarm_dense_traps();
+        if self.random.tape.hints().lag {
+            return self.begin_long_lag(at);
+        }
+        if let Some(planned) = self.dense.planned.pop() {
+            return self.strike_as_planned(at, planned);
+        }
+        self.release_late_message_after_recovery(at);
+        self.maybe_join(at);
         let Some(step) = self.draw_dense_step(at, &DenseStep::ALL) else {
             self.dense.phase = DensePhase::Resting {
                 until_ns: at + WIDEN_EVERY_NS,
@@ -353,9 +374,13 @@ impl FaultInjector<'_> {
             return false;
         }
         // Among all nodes, the first to make the call tends to be the leader.
-        let drawn = self.random.stream(SEQUENCE).below(2 * callers.len() as u64);
+        let drawn = self.random.stream(SEQUENCE).below(2 * callers.len() as u64) as usize;
+        let holder = callers
+            .iter()
+            .find(|node| drawn == callers.len() && self.roles.holders().contains(node));
         let nodes = callers
-            .get(drawn as usize)
+            .get(drawn)
+            .or(holder)
             .map_or(targets, |node| std::slice::from_ref(*node));
         let mut trap = CallTrap::default();
         (trap.site, trap.phase) = (Some(site.key.0), site.key.1);
@@ -375,7 +400,7 @@ impl FaultInjector<'_> {
         self.victim = targets.get(drawn as usize).copied();
         let strike = self
             .victim
-            .and_then(|node| self.inject_dense_fault(at, step, node, None));
+            .and_then(|node| self.inject_dense_fault(at, PlannedStrike::drawn(step, node), None));
         self.victim = None;
         match strike {
             Some(strike) => self.dense.phase = DensePhase::Striking(strike),
@@ -383,12 +408,27 @@ impl FaultInjector<'_> {
         }
     }
 
+    fn strike_as_planned(&mut self, at: u64, planned: PlannedStrike) {
+        self.victim = Some(planned.node);
+        let is_allowed = self.step_targets(at, planned.step).contains(&planned.node);
+        match is_allowed
+            .then(|| self.inject_dense_fault(at, planned, None))
+            .flatten()
+        {
+            Some(strike) => self.dense.phase = DensePhase::Striking(strike),
+            None => self.await_recovery(at),
+        }
+        self.victim = None;
+    }
+
     pub(super) fn on_dense_trap(&mut self, at: u64, step: DenseStep, event: &CallEvent) {
         let is_first = self.dense.follow_up == FollowUp::None;
         self.disarm_dense_traps();
         // The first fault may rule out most kinds, which must not raise the share of the rest.
-        let second = self.draw_dense_step(at, &DenseStep::ALL);
-        let Some(strike) = self.inject_dense_fault(at, step, event.node, Some(event)) else {
+        let second = self.draw_dense_step(at, &DenseStep::BRIEF);
+        let Some(strike) =
+            self.inject_dense_fault(at, PlannedStrike::drawn(step, event.node), Some(event))
+        else {
             if is_first {
                 self.await_recovery(at);
             }
@@ -419,7 +459,16 @@ impl FaultInjector<'_> {
         if has_write && strike.may_overlap && self.dense.follow_up == FollowUp::None {
             return self.overlap_with_next(at, strike, &own);
         }
-        let is_due = has_write && at >= strike.earliest_end_ns || strike.reactions_left == Some(0);
+        // Under a promise of availability, a new outage gets the time to become too long.
+        let is_stalled = !self
+            .acknowledgements
+            .has_one_since(at.saturating_sub(STALL_NS))
+            && self
+                .plan
+                .workloads()
+                .any(|workload| workload.checks_availability);
+        let is_due = has_write && !is_stalled && at >= strike.earliest_end_ns
+            || strike.reactions_left == Some(0);
         if has_write && !own.is_empty() && !strike.may_overlap {
             self.dense.serves_in_faults = Some(true);
         } else if own.is_empty() && at - strike.began_ns >= LONG_FAULT_NS {
@@ -427,7 +476,14 @@ impl FaultInjector<'_> {
         }
         if is_due || own.is_empty() {
             own.into_iter().for_each(|id| self.end_fault(at, id));
-            self.await_recovery(at);
+            match self.draw_gap_before_planned() {
+                Some(gap_ns) => {
+                    self.dense.phase = DensePhase::Resting {
+                        until_ns: at + gap_ns,
+                    }
+                }
+                None => self.await_recovery(at),
+            }
         } else {
             self.dense.phase = DensePhase::Striking(strike);
         }

@@ -48,7 +48,7 @@ pub fn triggering_call(fault: &InjectedFault) -> Option<TriggeringCall> {
 #[must_use]
 pub fn fault_to_kdl(fault: &InjectedFault) -> String {
     let node = crate::kdl_writer::fault(fault);
-    match FaultCall::of(fault) {
+    match FaultCall::for_scenario(fault) {
         Some(call) => FaultCall {
             site: call.site.filter(|_| call.is_edge()),
             ..call

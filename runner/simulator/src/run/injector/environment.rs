@@ -12,8 +12,8 @@ use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
 use crate::plan::ModelRule;
 use crate::plan::fault::{
-    DiskAction, DiskOpFilter, FaultEffect, FaultSpec, FaultTarget, FrameFilter, NetworkAction,
-    NodeAction, NodePick,
+    ClockAction, DiskAction, DiskOpFilter, FaultEffect, FaultSpec, FaultTarget, FrameFilter,
+    NetworkAction, NodeAction, NodePick,
 };
 
 /// The source of the environment's faults, and the name of its stream.
@@ -67,6 +67,7 @@ impl FaultInjector<'_> {
                 let by = (disk_ns / 2, disk_ns).into();
                 self.add_to_environment(at, FaultEffect::Disk(DiskAction::DiskSlow { disks, by }));
             }
+            self.draw_promised_drift(at, set);
             if self.random.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
                 let to = Chance::new(1, 1 << self.random.stream(ENVIRONMENT).range(1, 3));
                 self.add_to_environment(
@@ -109,6 +110,26 @@ impl FaultInjector<'_> {
         }
     }
 
+    /// Lets the victim's clock run as fast or as slow as promised, in two of three cases.
+    fn draw_promised_drift(&mut self, at: u64, set: &str) {
+        let sizes = self
+            .plan
+            .faults
+            .random
+            .iter()
+            .filter_map(|generator| generator.sizes.as_ref());
+        if let Some(most_ppb @ 1..) = sizes.map(|sizes| sizes.drift_ppb.cast_signed()).max()
+            && let Some(&by_ppb) =
+                [-most_ppb, most_ppb].get(self.random.stream(ENVIRONMENT).below(3) as usize)
+        {
+            let drift = ClockAction::ClockDrift {
+                target: one_of(set),
+                by_ppb,
+            };
+            self.add_to_environment(at, FaultEffect::Clock(drift));
+        }
+    }
+
     fn draw_added_latency_ns(&mut self) -> Option<u64> {
         let has_sequences = self.random.tape.hints().sequences
             || self.is_dense() && self.dense_style().sequences > 0;
@@ -142,6 +163,7 @@ impl FaultInjector<'_> {
                 name: ENVIRONMENT.to_owned(),
                 action,
                 duration: None,
+                surge: None,
             },
         );
     }

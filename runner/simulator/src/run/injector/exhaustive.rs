@@ -161,6 +161,7 @@ impl FaultInjector<'_> {
             return;
         };
         let mut fault = FaultSpec {
+            surge: None,
             name: PROBE.to_owned(),
             action: chosen.effect(),
             duration: None,

@@ -7,7 +7,11 @@ use super::kinds::{DrawContext, draw};
 use super::queue::ScheduledEvent;
 use crate::plan::ModelRule;
 use crate::plan::fault::{FaultGenerator, FaultSpec, FaultTarget, NodePick};
-use crate::scenario::vocab::{Family, FaultKind};
+use crate::plan::model::GuestSource;
+use crate::scenario::vocab::{ClockKind, Family, FaultKind, ProcessKind};
+
+/// The time that a drawn restart gives a program to exit.
+const GRACE_NS: u64 = 3_000_000_000;
 
 impl FaultInjector<'_> {
     /// Schedules the next fault of a generator, which waits for it from `after` on.
@@ -77,7 +81,7 @@ impl FaultInjector<'_> {
         self.schedule_generator(at, index);
     }
 
-    /// Whether the cluster has the hardware that this kind of fault needs.
+    /// Whether the cluster has the hardware that this kind of fault needs, and is in a state for it.
     pub(super) fn is_possible(&self, kind: FaultKind) -> bool {
         match kind.family() {
             Family::Network => {
@@ -98,6 +102,18 @@ impl FaultInjector<'_> {
                 .selectable_nodes()
                 .iter()
                 .any(|node| !node.disks.is_empty()),
+            Family::Process if kind == FaultKind::Process(ProcessKind::Join) => {
+                (0..self.plan.nodes.len()).any(|node| self.control.nodes.awaits_join(node))
+            }
+            // Two skews could add up to more than the promise.
+            Family::Clock
+                if kind == FaultKind::Clock(ClockKind::ClockSkew) && self.index.has_promises() =>
+            {
+                self.control
+                    .nodes
+                    .all()
+                    .all(|(_, status)| status.skews.is_empty())
+            }
             Family::Node
             | Family::Process
             | Family::Clock
@@ -163,7 +179,18 @@ impl FaultInjector<'_> {
             0 | 1 => "all".to_owned(),
             _ => all.from.clone(),
         };
+        // A program that ignores its signal must be back before the quiet period.
+        let left_ns = self.quiet_from_ns.saturating_sub(self.control.now);
         let mut from = DrawContext {
+            among_count: self.index.node_set(&among).len(),
+            sizes: generator.sizes.as_ref(),
+            moves_addresses: plan.faults.moves_addresses,
+            has_containers: plan
+                .guests
+                .values()
+                .any(|guest| matches!(guest.program, GuestSource::Image { .. })),
+            grace_ns: GRACE_NS.min(left_ns).max(1),
+            guest: self.victim.and_then(|node| self.control.nodes.guest(node)),
             model: self.plan.model,
             varies: self.varies(),
             actions: self.enabled_actions(generator, kind),
@@ -182,6 +209,7 @@ impl FaultInjector<'_> {
             name: generator.name.clone(),
             action,
             duration: duration.then_some(generator.duration),
+            surge: None,
         })
     }
 }

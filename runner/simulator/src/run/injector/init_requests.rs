@@ -12,10 +12,12 @@ use super::calls::INIT_HOLD_NS;
 use super::control::NodeControl;
 use super::effect::{ResolvedEffect, UndoStep};
 use super::kinds::{ClockEffect, ClockUndo, OperationFault};
+use super::membership::CleanReboot;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
+use crate::plan::ModelRule;
 
 /// A request that has had no reply for this long counts as failed.
 const REPLY_TIMEOUT_NS: u64 = 1_000_000_000;
@@ -98,6 +100,15 @@ impl FaultInjector<'_> {
                 self.queue.add(at.saturating_add(after), back);
                 Some(GuestAction::ProcessStart { of })
             }
+            // The program may take a while to exit, and no longer counts as serving.
+            GuestAction::ProcessRestart {
+                grace_ns: 1..,
+                process: None,
+                ..
+            } if self.plan.has(ModelRule::DistributedFaults) && !self.index.has_jobs(node) => {
+                self.control.nodes.get_mut(node).expect_restart();
+                None
+            }
             GuestAction::Run { ref process, .. } => {
                 self.assign_request_id(node, process, of);
                 None
@@ -135,6 +146,7 @@ impl FaultInjector<'_> {
         if reseed {
             self.control.reseed_kernel(node);
         }
+        self.control.send_addresses(node);
         self.inspect_healed_node(now, node);
         if !self.stopped_services.is_empty() {
             self.announce_stopped_services(node);
@@ -150,6 +162,10 @@ impl FaultInjector<'_> {
     pub fn on_init_reply(&mut self, now: u64, node: usize, command: u64, failure: Option<&str>) {
         self.on_disk_check(node, command, failure.is_some());
         self.on_write_back_reply(now, node, command);
+        let reboot = &mut self.control.nodes.get_mut(node).reboot;
+        if *reboot == Some(CleanReboot::Syncing { request: command }) {
+            *reboot = Some(CleanReboot::Synced);
+        }
         if let Some(why) = failure {
             self.on_request_failed(now, node, command, why);
         }
@@ -186,6 +202,7 @@ impl FaultInjector<'_> {
     /// persist.
     pub(super) fn on_node_down(&mut self, node: usize) {
         self.control.nodes.get_mut(node).end_incarnation();
+        self.roles.vacate(node);
         self.drop_node_commands(node);
         self.set_service_running(node, false);
         self.cancel_trap(node);

@@ -10,6 +10,7 @@ mod memory;
 mod network;
 mod node;
 mod operation;
+mod partition;
 mod process;
 
 use chaosrun_chance::Chance;
@@ -17,7 +18,7 @@ use chaosrun_vmm::tape::Stream;
 
 use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
-use crate::plan::fault::{FaultEffect, FaultTarget};
+use crate::plan::fault::{FaultEffect, FaultSizes, FaultTarget};
 use crate::plan::model::DurationRange;
 use crate::scenario::vocab::FaultKind;
 
@@ -28,6 +29,7 @@ pub(super) use interrupt::{InterruptEffect, InterruptUndo};
 pub(super) use network::{NetworkEffect, NetworkUndo};
 pub(super) use node::{NodeEffect, NodeUndo};
 pub(super) use operation::OperationFault;
+pub(super) use partition::draw_partial_layout;
 pub(super) use process::process_name;
 
 /// One millisecond, in nanoseconds.
@@ -55,6 +57,17 @@ pub(super) struct DrawContext<'a> {
     pub varies: bool,
     /// The names of the actions that can be aimed at the generator's nodes.
     pub actions: Vec<String>,
+    /// The number of nodes in `among`.
+    pub among_count: usize,
+    /// What the system promises, if the generator stands for that.
+    pub sizes: Option<&'a FaultSizes>,
+    pub moves_addresses: bool,
+    /// Whether a guest is a container, whose image may name a stop signal.
+    pub has_containers: bool,
+    /// How long a program may take to exit.
+    pub grace_ns: u64,
+    /// The guest that the target runs, if the target is known and has been upgraded or rolled back.
+    pub guest: Option<&'a String>,
 }
 
 impl DrawContext<'_> {

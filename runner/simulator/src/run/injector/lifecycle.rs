@@ -1,8 +1,11 @@
 //! The lifecycle of a fault: admission by the budget, injection, logging and healing.
 
+use std::collections::BTreeSet;
+
 use super::ENVIRONMENT;
 use super::calls::BARE_STOP;
 use super::control::NodeControl;
+use super::health::FaultImpact;
 use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
@@ -34,6 +37,7 @@ impl FaultInjector<'_> {
             index: &self.index,
             nodes: &self.control.nodes,
             calls: &self.calls,
+            roles: &self.roles,
             ambush: &self.ambush,
             storm: self.storm,
             now: self.control.now,
@@ -69,7 +73,7 @@ impl FaultInjector<'_> {
         let active = active
             .take(self.plan.faults.budget.faults.unwrap_or(0) as usize)
             .count();
-        let down = self.control.nodes.down();
+        let down = self.unavailable_nodes();
         let is_free = !uses_budget(&name) || matches!(fault.action, FaultEffect::Action(_));
         if !is_free && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
@@ -88,21 +92,41 @@ impl FaultInjector<'_> {
             self.control.record_skipped(&name, &fault.action);
             return true;
         }
-        self.start_fault(at, &name, &fault.action, prepared, duration);
+        let first_target = prepared.targets.first().copied();
+        self.start_fault(at, fault, prepared, duration);
+        self.open_followers(at, &name, first_target);
         true
+    }
+
+    /// The nodes that count as down in the budget. Under a promise, those that restart count until they are
+    /// ready.
+    pub(super) fn unavailable_nodes(&self) -> BTreeSet<usize> {
+        let mut nodes = self.control.nodes.down();
+        if self.index.has_promises() {
+            let restarting = self
+                .control
+                .nodes
+                .all()
+                .filter(|(_, status)| status.is_ready == Some(false));
+            nodes.extend(restarting.map(|(node, _)| node));
+        }
+        nodes
     }
 
     fn start_fault(
         &mut self,
         at: u64,
-        source: &str,
-        action: &FaultEffect,
+        spec: &FaultSpec,
         prepared: PreparedFault,
         duration: Option<u64>,
     ) {
+        let (source, action) = (spec.name.as_str(), &spec.action);
         let id = self.control.fresh_id();
         let mut event = self.control.fault_event(action, &prepared, duration);
         self.note_trapped_call(&mut event);
+        self.note_role(&mut event);
+        self.begin_surge(at, id, spec.surge, &mut event);
+        self.health.transitions += u64::from(!matches!(action, FaultEffect::Action(_)));
         let (record, fault) = (self.control.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
         self.note_new_write(id, source, action);
@@ -126,6 +150,8 @@ impl FaultInjector<'_> {
                 event: event.clone(),
                 undo: Vec::new(),
                 has_burst,
+                has_surge: spec.surge.is_some(),
+                impact: FaultImpact::of(at, &prepared.effects),
             },
         );
         self.track_exec_fault(action, &prepared.targets);
@@ -164,7 +190,11 @@ impl FaultInjector<'_> {
                 fault,
             },
         );
-        for node in missed {
+        self.record_missed(id, missed);
+    }
+
+    fn record_missed(&mut self, id: u64, nodes: BTreeSet<usize>) {
+        for node in nodes {
             let why = "the node's init was not accepting commands";
             self.control.record_ineffective(id, node, why, false);
         }
@@ -200,9 +230,15 @@ impl FaultInjector<'_> {
             source,
             event,
             has_burst,
+            has_surge,
+            impact,
             ..
         }) = self.active.remove(&id)
         {
+            self.health.on_fault_end(self.control.now, impact);
+            if has_surge {
+                self.end_surge();
+            }
             self.budget.end(id);
             self.control.ledger.end(id);
             self.fault_ended(&event);

@@ -35,10 +35,12 @@ mod effect;
 mod environment;
 mod exhaustive;
 mod generator;
+mod health;
 mod init_requests;
 mod kinds;
 mod ledger;
 mod lifecycle;
+mod membership;
 mod nearby;
 mod nodes;
 pub(crate) mod permits;
@@ -48,6 +50,7 @@ mod probe;
 mod queue;
 mod repair;
 mod reseed;
+mod roles;
 mod sequence;
 mod storm;
 mod streams;
@@ -95,7 +98,7 @@ pub(crate) use exhaustive::TimelineStage;
 pub(crate) use ledger::FaultLedger;
 pub(crate) use nearby::variation_number;
 pub(crate) use permits::restarts_at_once;
-pub(crate) use permits::{allows_dense_faults, allows_early_crash, least_downtime_ns};
+pub(crate) use permits::{allows_dense_faults, allows_early_crash, allows_lag, least_downtime_ns};
 pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;
 pub(crate) use sequence::SEQUENCE;
@@ -161,6 +164,9 @@ struct ActiveFault {
     undo: Vec<UndoStep>,
     /// Whether its start and end call for a burst of load.
     has_burst: bool,
+    /// Whether workloads write at full speed while it lasts.
+    has_surge: bool,
+    impact: health::FaultImpact,
 }
 
 /// The state machine that decides which fault hits which node and when.
@@ -192,6 +198,8 @@ pub struct FaultInjector<'p> {
     generator_waits: Vec<u64>,
     calls: CallTraps,
     pub(crate) stage: TimelineStage,
+    roles: roles::RoleTable,
+    health: health::HealthHistory,
     /// The node that a fault with one random target must hit.
     victim: Option<usize>,
     /// When the last fault ended, or happened if it was instantaneous.
@@ -212,6 +220,8 @@ impl<'p> FaultInjector<'p> {
         let mut injector = Self {
             plan,
             control: NodeControl::new(plan, index.clone()),
+            roles: roles::RoleTable::new(plan, &index),
+            health: health::HealthHistory::default(),
             index,
             random: FaultStreams::new(tape),
             triggers: TriggerStates::default(),
@@ -315,13 +325,19 @@ impl<'p> FaultInjector<'p> {
             ScheduledEvent::PollHealth => self.poll_health(at),
             ScheduledEvent::Quiet => self.begin_quiet_period(at),
             ScheduledEvent::Trapped(node) => self.handle_trap(at, node),
+            ScheduledEvent::RebootTick(node) => self.on_reboot_tick(at, node),
             _ if at >= quiet => {}
+            ScheduledEvent::RoleTick => self.on_role_tick(at),
+            ScheduledEvent::CountWrites { id, total } => self.count_writes(at, id, total),
             ScheduledEvent::ArmTrigger(trigger) => self.arm_call_trigger(trigger),
             ScheduledEvent::SequenceTimer => self.on_sequence_timer(at),
             ScheduledEvent::DenseTick => self.on_dense_tick(at),
             ScheduledEvent::Burst => self.signal_burst(),
             ScheduledEvent::DrawEnvironment => self.draw_environment(at),
-            ScheduledEvent::Trigger(trigger) => self.fire_trigger(at, trigger),
+            ScheduledEvent::Trigger(trigger) => self.fire_trigger(at, trigger, None),
+            ScheduledEvent::TriggerBy { trigger, node } => {
+                self.fire_trigger(at, trigger, Some(node))
+            }
             ScheduledEvent::Every {
                 trigger,
                 occurrence,
@@ -364,6 +380,9 @@ impl<'p> FaultInjector<'p> {
         if self.varies() {
             self.queue.add(0, ScheduledEvent::DrawEnvironment);
         }
+        if !self.plan.faults.roles.is_empty() {
+            self.schedule_role_tick(0);
+        }
         self.install_triggers();
         for index in 0..self.plan.faults.random.len() {
             self.schedule_generator(self.plan.faults.random[index].start_ns, index);
@@ -374,11 +393,13 @@ impl<'p> FaultInjector<'p> {
     fn begin_quiet_period(&mut self, at: u64) {
         // Skip the waiting faults first: ending an active fault would free budget and start one of
         // them.
-        for (trigger, index) in std::mem::take(&mut self.triggers.waiting) {
+        for (trigger, index, _) in std::mem::take(&mut self.triggers.waiting) {
             let fault = self.index.fault(trigger, index);
             self.control.record_skipped(&fault.name, &fault.action);
         }
         self.heal_all(at);
+        (0..self.plan.nodes.len()).for_each(|node| self.control.join(node));
+        self.health.transitions += 1;
         self.ambush = AmbushState::default();
         self.sequence = SequenceState::default();
         self.stop_dense();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::control::Action as GuestAction;
 
+use super::membership::{CleanReboot, Membership};
 use crate::plan::Plan;
 
 /// The combined effect of the active faults on one node.
@@ -62,6 +63,10 @@ pub(super) struct NodeFaultState {
     pub casualties: BTreeSet<String>,
     /// Those that were restarted in the quiet period.
     pub revived: BTreeSet<String>,
+    pub membership: Membership,
+    pub reboot: Option<CleanReboot>,
+    /// How often it has changed its addresses.
+    pub moves: u64,
 }
 
 /// An active skew of a node's real-time clock.
@@ -104,6 +109,10 @@ impl NodeFaultState {
         self.needs_reseed = false;
         self.disk_check = None;
         self.power_loss = None;
+        self.reboot = None;
+        if self.membership == Membership::WaitingSpare {
+            self.membership = Membership::Spare;
+        }
         self.casualties.clear();
         self.is_wrecked = false;
     }
@@ -139,7 +148,14 @@ impl NodeFaultStates {
             all: plan
                 .nodes
                 .iter()
-                .map(|_| NodeFaultState::default())
+                .map(|node| NodeFaultState {
+                    membership: if node.is_spare {
+                        Membership::Spare
+                    } else {
+                        Membership::Member
+                    },
+                    ..NodeFaultState::default()
+                })
                 .collect(),
             drift: plan.nodes.iter().map(|node| node.clock.drift_ppb).collect(),
         }
@@ -156,6 +172,23 @@ impl NodeFaultStates {
     /// Whether the node has stopped by itself.
     pub fn has_exited(&self, node: usize) -> bool {
         self.all[node].ended && !self.all[node].down
+    }
+
+    pub fn awaits_join(&self, node: usize) -> bool {
+        self.all[node].membership != Membership::Member
+    }
+
+    pub fn has_suspect_disk(&self, node: usize) -> bool {
+        self.all[node].has_suspect_disk
+    }
+
+    pub fn is_drifting(&self, node: usize) -> bool {
+        !self.all[node].drifts.is_empty()
+    }
+
+    /// The guest that the node's last upgrade or rollback has chosen.
+    pub fn guest(&self, node: usize) -> Option<&String> {
+        self.all[node].guest.as_ref()
     }
 
     pub fn is_paused(&self, node: usize) -> bool {

@@ -5,6 +5,7 @@
 
 use super::budget::FaultCost;
 use super::calls::one_of;
+use super::kinds::draw_partial_layout;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
 use super::{FaultInjector, is_crash};
@@ -12,10 +13,12 @@ use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTarget, FaultTrigger, NetworkAction, NodeAction,
-    NodePick, PartitionLayout, ProcessAction, ScheduledFaults,
+    NodePick, PartitionLayout, ProcessAction, ScheduledFaults, Upgrade,
 };
 use crate::plan::model::DurationRange;
-use crate::scenario::vocab::{DiskKind, Family, FaultKind, NodeKind, OperationFaultKind};
+use crate::scenario::vocab::{
+    DiskKind, Family, FaultKind, NetworkKind, NodeKind, OperationFaultKind,
+};
 
 /// One in this many crashes of a dense timeline lasts longer than it must. A boot outlasts most timeouts.
 const LONGER_DOWNTIME_ODDS: u64 = 4;
@@ -27,6 +30,24 @@ pub(super) struct FaultPermit<'p> {
     /// How long the fault may last, or keep its target down.
     pub duration: DurationRange,
     pub source: PermitSource<'p>,
+}
+
+impl<'p> FaultPermit<'p> {
+    pub const fn generator(&self) -> Option<&'p FaultGenerator> {
+        match self.source {
+            PermitSource::Generator(generator) => Some(generator),
+            PermitSource::Scheduled(..) => None,
+        }
+    }
+
+    pub fn upgrade(&self) -> Option<&'p Upgrade> {
+        self.generator()?.sizes.as_ref()?.upgrade.as_ref()
+    }
+
+    /// Whether a fault may last longer than its range, for example until the system has reacted.
+    pub const fn is_open_ended(&self) -> bool {
+        matches!(self.source, PermitSource::Generator(generator) if generator.is_open_ended)
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,6 +151,19 @@ pub(crate) fn allows_dense_faults(plan: &Plan) -> bool {
         .flat_map(|generator| &generator.kinds);
     drawn.any(|kind| suits_dense_timelines(plan, *kind))
         || !plan.faults.schedule.is_empty() && has_repeatable_schedule(plan)
+}
+
+/// Whether a search may keep a server away until it is far behind.
+pub(crate) fn allows_lag(plan: &Plan) -> bool {
+    let cuts_off = |generator: &FaultGenerator| {
+        generator.is_open_ended
+            && generator
+                .kinds
+                .contains(&FaultKind::Network(NetworkKind::Partition))
+            && (generator.start_ns, generator.until_ns) == (0, plan.faults.quiet_from_ns)
+    };
+    plan.workloads().any(|workload| workload.servers.len() > 1)
+        && plan.faults.random.iter().any(cuts_off)
 }
 
 /// A block's fault with its duration and target set, if it can be injected at other times. Faults in one
@@ -336,7 +370,7 @@ impl<'p> FaultInjector<'p> {
         };
         (self.stopped_until..self.quiet_from_ns).contains(&at)
             && !self.holds_faults()
-            && self.budget.allows(at, &cost, 0, &self.control.nodes.down())
+            && self.budget.allows(at, &cost, 0, &self.unavailable_nodes())
     }
 
     /// Draws a fault called `name` from a permit.
@@ -355,10 +389,15 @@ impl<'p> FaultInjector<'p> {
                         "all"
                     }
                     .to_owned();
-                    *split = PartitionLayout::Isolate {
+                    let count = self.index.node_set(set).len();
+                    let partial = self
+                        .dense
+                        .wants_partial_partition()
+                        .then(|| draw_partial_layout(self.random.stream(name), set, count));
+                    *split = partial.flatten().unwrap_or(PartitionLayout::Isolate {
                         target: one_of(set),
                         among,
-                    };
+                    });
                 }
                 fault
             }

@@ -9,6 +9,7 @@ use super::details::FaultDetail;
 use super::effect::ResolvedEffect;
 use super::nodes::NodeFaultStates;
 use super::plan_index::PlanIndex;
+use super::roles::RoleTable;
 use super::storm::StormState;
 use super::streams::FaultStreams;
 use crate::plan::ModelRule;
@@ -37,6 +38,10 @@ pub(super) enum TargetRequirement {
     Paused,
     /// The node's init, which applies the fault, accepts requests.
     Init,
+    /// A spare that has not joined.
+    Spare,
+    /// Its clock does not drift yet.
+    SteadyClock,
 }
 
 /// The properties of a fault that determine its targets and its cost in the budget.
@@ -56,6 +61,7 @@ pub(super) struct FaultResolver<'a> {
     pub index: &'a PlanIndex<'a>,
     pub nodes: &'a NodeFaultStates,
     pub calls: &'a CallTraps,
+    pub roles: &'a RoleTable,
     pub ambush: &'a AmbushState,
     pub storm: Option<StormState>,
     pub now: u64,
@@ -88,7 +94,7 @@ impl FaultResolver<'_> {
         })?;
         let mut prepared = PreparedFault::default();
         if traits.needs == TargetRequirement::Init && target.pick == NodePick::All {
-            let all = self.index.node_set(&target.from).into_iter();
+            let all = self.members(&target.from).into_iter();
             prepared.missed = all.filter(|node| !nodes.contains(node)).collect();
         }
         for node in nodes {
@@ -105,6 +111,8 @@ impl FaultResolver<'_> {
     fn is_eligible(&self, node: usize, needs: TargetRequirement) -> bool {
         match needs {
             TargetRequirement::Nothing => true,
+            TargetRequirement::Spare => self.nodes.awaits_join(node),
+            TargetRequirement::SteadyClock => !self.nodes.is_drifting(node),
             TargetRequirement::Up => self.nodes.is_up(node),
             TargetRequirement::Running => self.nodes.is_up(node) && !self.nodes.is_paused(node),
             TargetRequirement::Paused => self.nodes.is_paused(node),

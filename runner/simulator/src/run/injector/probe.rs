@@ -45,6 +45,8 @@ pub(super) enum SiteFault<'p> {
     Error(&'static str),
     Stall(DurationRange),
     Reset(DurationRange),
+    /// A hold of the data for another server.
+    Late(DurationRange),
 }
 
 /// Whether a crash here needs a try of its own. Without a send or a change to a file in between, two crashes
@@ -300,6 +302,9 @@ impl<'p> FaultInjector<'p> {
                 return Some(fault);
             }
             SiteFault::Permitted(permit) => return self.use_permit(name, permit),
+            SiteFault::Hold(max_ns) if let Some(ns) = self.draw_near_timeout(max_ns) => {
+                return Some(hold(name, ns));
+            }
             SiteFault::Hold(max_ns) => {
                 let stream = self.random.stream(name);
                 let timeout = TIMEOUTS_MS[stream.below(TIMEOUTS_MS.len() as u64) as usize];
@@ -321,6 +326,15 @@ impl<'p> FaultInjector<'p> {
                 OperationAction::ConnectionStall { connection },
                 Some(duration),
             ),
+            SiteFault::Late(duration) => {
+                let to = self.index.system_nodes().to_owned();
+                (
+                    OperationAction::ConnectionHold {
+                        connection: ConnectionFilter { to, ..connection },
+                    },
+                    Some(duration),
+                )
+            }
             SiteFault::Reset(duration) => (
                 OperationAction::ConnectionReset { connection },
                 Some(duration),
@@ -330,6 +344,7 @@ impl<'p> FaultInjector<'p> {
             name: name.to_owned(),
             action: FaultEffect::Operation(action),
             duration,
+            surge: None,
         })
     }
 }

@@ -21,6 +21,8 @@ pub(super) enum ScheduledEvent {
     Quiet,
     /// Injects the faults of the trigger with this index.
     Trigger(usize),
+    /// The same for a trigger that this node has fired.
+    TriggerBy { trigger: usize, node: usize },
     /// One occurrence of a periodic trigger, counted from zero.
     Every { trigger: usize, occurrence: u64 },
     /// The `random` generator with this index draws a fault.
@@ -39,6 +41,12 @@ pub(super) enum ScheduledEvent {
     SequenceTimer,
     /// A dense timeline decides what to do next.
     DenseTick,
+    /// Infers the roles from traffic, and announces their holders.
+    RoleTick,
+    /// Advances the clean reboot of this node.
+    RebootTick(usize),
+    /// Ends the active fault with this ID if so many writes have succeeded in the run.
+    CountWrites { id: u64, total: u64 },
     /// Has the workloads send a burst of load.
     Burst,
     /// Draws the varied environment.

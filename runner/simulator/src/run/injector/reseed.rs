@@ -28,6 +28,7 @@ impl FaultInjector<'_> {
             || tape.storms_enabled() != self.random.tape.storms_enabled()
             || tape.ambushes_enabled() != self.random.tape.ambushes_enabled()
             || tape.hints().sequences != self.random.tape.hints().sequences
+            || tape.hints().lag != self.random.tape.hints().lag
             || tape.hints().dense != self.random.tape.hints().dense;
         if tape.hints().vary && !self.varies() {
             self.queue.add(now, ScheduledEvent::DrawEnvironment);

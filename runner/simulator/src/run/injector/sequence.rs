@@ -188,7 +188,7 @@ impl FaultInjector<'_> {
 
     /// Reports rare activity of `node`.
     pub(crate) fn follow_activity(&mut self, now: u64, node: usize, class: u64) {
-        if self.watches_calls() && self.plan.is_server(node) {
+        if self.dense.is_on() && self.plan.is_server(node) {
             self.dense.on_reaction();
         }
         if !self.sequence.is_listening
@@ -290,7 +290,11 @@ impl FaultInjector<'_> {
             .filter(|permit| match step {
                 SequenceStep::Isolate => permit.kind == PARTITION,
                 SequenceStep::Crash => false,
-                SequenceStep::Delay => DELAYS.contains(&permit.kind),
+                SequenceStep::Delay => {
+                    DELAYS.contains(&permit.kind)
+                        || permit.kind == FaultKind::Clock(ClockKind::ClockDrift)
+                            && self.index.has_promises()
+                }
             });
         faults.extend(permits.map(SiteFault::Permitted));
         let chosen = faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize);

@@ -25,7 +25,7 @@ impl FaultResolver<'_> {
         target: &FaultTarget,
         eligible: impl Fn(&Self, usize) -> bool,
     ) -> Option<Vec<usize>> {
-        let all = self.index.node_set(&target.from);
+        let all = self.members(&target.from);
         let size = all.len() as u64;
         let candidates: Vec<usize> = all
             .into_iter()

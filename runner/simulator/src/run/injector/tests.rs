@@ -7,6 +7,7 @@ mod disk_full;
 mod forks;
 mod init_faults;
 mod probes;
+mod promises;
 mod round_trip;
 mod storms;
 mod variation;
@@ -37,9 +38,14 @@ fn plan_with(disk: &str, faults: &str) -> Plan {
     } else {
         ""
     };
+    let spare = if faults.contains("join") {
+        "spare=#true"
+    } else {
+        ""
+    };
     let text = format!(
         "scenario \"d\" schema=1 {{\n {action}\n guest \"app\" binary=\"app\"\n network \"lan\"\n \
-         node \"n\" replicas=5 {{ guest \"app\"; network \"lan\"; disk \"data\" {disk} }}\n \
+         node \"n\" replicas=5 {spare} {{ guest \"app\"; network \"lan\"; disk \"data\" {disk} }}\n \
          faults {{ {faults} }}\n run duration=\"30s\"\n}}\n"
     );
     let mut loaded = load_text(

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::queue::ScheduledEvent;
+use super::roles::RoleTable;
 use super::{FaultInjector, permits};
 use crate::outcome::event::InjectedFault as FaultEvent;
+use crate::plan::Plan;
 use crate::plan::fault::{FaultTrigger, TriggerSignal};
 use crate::property::checker::ConsoleLine;
 use crate::property::pattern::ConsoleMatcher;
@@ -24,8 +26,11 @@ pub enum GuestActivity<'a> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct TriggerStates {
     watchers: Vec<TriggerWatcher>,
-    /// The one-time faults that could not start yet, oldest first, as indices of trigger and fault.
-    pub waiting: VecDeque<(usize, usize)>,
+    /// The one-time faults that could not start yet, oldest first, as indices of trigger, fault, and the
+    /// node that fired the trigger.
+    pub waiting: VecDeque<(usize, usize, Option<usize>)>,
+    /// How often each system call trigger that follows a fault has been armed.
+    armings: BTreeMap<usize, u64>,
 }
 
 /// An `after` trigger that is waiting for its condition.
@@ -35,6 +40,8 @@ struct TriggerWatcher {
     pattern: TriggerCondition,
     nodes: Vec<usize>,
     remaining: u64,
+    /// Whether it first waits for the fault that it follows.
+    is_closed: bool,
     /// The number of the last matching console line of each node. A line fires the trigger once,
     /// even if it arrives in pieces.
     matched: BTreeMap<usize, u64>,
@@ -45,12 +52,15 @@ enum TriggerCondition {
     Event(String),
     Console(Box<ConsoleMatcher>),
     FaultEnded(Vec<FaultKind>),
+    Role(String),
+    Followed,
 }
 
 impl FaultInjector<'_> {
     pub(super) fn install_triggers(&mut self) {
         for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
             match &scheduled.trigger {
+                FaultTrigger::Call(_) if scheduled.follows.is_some() => {}
                 FaultTrigger::Call(call) => self.schedule_call_trigger(index, call),
                 FaultTrigger::At { at_ns } => self
                     .queue
@@ -91,6 +101,7 @@ impl FaultInjector<'_> {
                             .cloned()
                             .unwrap_or_default(),
                         remaining: *times,
+                        is_closed: scheduled.follows.is_some(),
                         matched: BTreeMap::new(),
                     };
                     self.triggers.watchers.push(watcher);
@@ -102,18 +113,60 @@ impl FaultInjector<'_> {
     /// Reports a guest's activity at `now`. Matching triggers are scheduled, possibly for `now`
     /// itself, and fire in [`Self::advance`].
     pub fn observe(&mut self, now: u64, node: usize, activity: GuestActivity<'_>) {
-        let mut hits = Vec::new();
-        for watcher in &mut self.triggers.watchers {
-            if watcher.remaining > 0
-                && watcher.nodes.contains(&node)
-                && watcher.pattern.matches(activity)
-                && watcher.is_new(node, activity)
-            {
+        self.notify_watchers(now, node, |watcher| {
+            watcher.pattern.matches(activity) && watcher.is_new(node, activity)
+        });
+    }
+
+    pub(super) fn on_role_taken(&mut self, now: u64, role: &str, node: usize) {
+        self.notify_watchers(
+            now,
+            node,
+            |watcher| matches!(&watcher.pattern, TriggerCondition::Role(name) if name == role),
+        );
+        if !self.triggers.waiting.is_empty() {
+            self.queue.add(now, ScheduledEvent::Retry);
+        }
+    }
+
+    /// Opens the triggers that follow the fault called `name`, which has begun on `node`.
+    pub(super) fn open_followers(&mut self, at: u64, name: &str, node: Option<usize>) {
+        let schedule = self.plan.faults.schedule.iter().enumerate();
+        for (index, scheduled) in schedule.filter(|(_, it)| it.follows.as_deref() == Some(name)) {
+            if let FaultTrigger::Call(call) = &scheduled.trigger {
+                let armings = self.triggers.armings.entry(index).or_default();
+                if *armings < call.times && !self.calls.has_trigger(index) {
+                    *armings += 1;
+                    self.queue
+                        .add(at.max(call.start_ns), ScheduledEvent::ArmTrigger(index));
+                }
+            }
+            let mut watchers = self.triggers.watchers.iter_mut();
+            let Some(watcher) = watchers.find(|it| it.trigger == index && it.remaining > 0) else {
+                continue;
+            };
+            watcher.is_closed = false;
+            if matches!(watcher.pattern, TriggerCondition::Followed) {
                 watcher.remaining -= 1;
-                hits.push(watcher.trigger);
+                self.schedule_trigger(at, index, node);
             }
         }
-        self.schedule_triggers(now, hits);
+    }
+
+    /// Fires the open triggers that watch `node`, and for which `is_hit` holds.
+    fn notify_watchers(
+        &mut self,
+        now: u64,
+        node: usize,
+        mut is_hit: impl FnMut(&mut TriggerWatcher) -> bool,
+    ) {
+        for index in 0..self.triggers.watchers.len() {
+            let watcher = &mut self.triggers.watchers[index];
+            if watcher.is_watching(self.plan, &self.roles, node) && is_hit(watcher) {
+                let trigger = watcher.count_hit(self.plan);
+                self.schedule_trigger(now, trigger, Some(node));
+            }
+        }
     }
 
     /// Schedules the triggers that wait for the end of this fault.
@@ -125,40 +178,48 @@ impl FaultInjector<'_> {
         let kind = FaultKind::from_name(&fault.name);
         let plan = self.plan;
         let hit = |node: &usize| fault.affected_nodes.contains(&plan.nodes[*node].name);
-        let mut hits = Vec::new();
-        for watcher in &mut self.triggers.watchers {
+        for index in 0..self.triggers.watchers.len() {
+            let watcher = &mut self.triggers.watchers[index];
+            let is_watched =
+                |node: &usize| hit(node) && watcher.is_watching(plan, &self.roles, *node);
             if let TriggerCondition::FaultEnded(kinds) = &watcher.pattern
-                && watcher.remaining > 0
                 && kind.is_some_and(|kind| kinds.contains(&kind))
-                && watcher.nodes.iter().any(hit)
+                && let Some(node) = watcher.nodes.iter().copied().find(is_watched)
             {
-                watcher.remaining -= 1;
-                hits.push(watcher.trigger);
+                let trigger = watcher.count_hit(plan);
+                self.schedule_trigger(self.control.now, trigger, Some(node));
             }
         }
-        self.schedule_triggers(self.control.now, hits);
     }
 
-    /// Schedules `after` triggers whose condition was met, each with its random delay.
-    fn schedule_triggers(&mut self, now: u64, triggers: Vec<usize>) {
-        for trigger in triggers {
-            let scheduled = &self.plan.faults.schedule[trigger];
-            let FaultTrigger::After { delay, .. } = &scheduled.trigger else {
-                continue;
-            };
-            let wait = self
-                .random
-                .stream(&scheduled.name)
-                .range(delay.min_ns, delay.max_ns);
-            self.queue.add(
-                now.saturating_add(self.index.duration(now, wait)),
-                ScheduledEvent::Trigger(trigger),
-            );
+    /// Schedules an `after` trigger whose condition `node` has met, with its random delay.
+    fn schedule_trigger(&mut self, now: u64, trigger: usize, node: Option<usize>) {
+        let scheduled = &self.plan.faults.schedule[trigger];
+        let FaultTrigger::After { delay, .. } = &scheduled.trigger else {
+            return;
+        };
+        let wait = self
+            .random
+            .stream(&scheduled.name)
+            .range(delay.min_ns, delay.max_ns);
+        let event = node.map_or(ScheduledEvent::Trigger(trigger), |node| {
+            ScheduledEvent::TriggerBy { trigger, node }
+        });
+        self.queue
+            .add(now.saturating_add(self.index.duration(now, wait)), event);
+    }
+
+    /// Starts one of a trigger's faults, or lets it wait.
+    fn start_or_wait(&mut self, at: u64, trigger: usize, index: usize, node: Option<usize>) {
+        let outer = std::mem::replace(&mut self.roles.triggered, node);
+        if !self.try_start(at, self.index.fault(trigger, index)) {
+            self.triggers.waiting.push_back((trigger, index, node));
         }
+        self.roles.triggered = outer;
     }
 
     /// Injects the faults of a one-time trigger. Those that cannot start now wait.
-    pub(super) fn fire_trigger(&mut self, at: u64, trigger: usize) {
+    pub(super) fn fire_trigger(&mut self, at: u64, trigger: usize, node: Option<usize>) {
         if self.repeats_schedule() {
             return;
         }
@@ -166,9 +227,7 @@ impl FaultInjector<'_> {
             .ledger
             .count_firing(&self.plan.faults.schedule[trigger].name);
         for index in 0..self.plan.faults.schedule[trigger].faults.len() {
-            if !self.try_start(at, self.index.fault(trigger, index)) {
-                self.triggers.waiting.push_back((trigger, index));
-            }
+            self.start_or_wait(at, trigger, index, node);
         }
     }
 
@@ -217,17 +276,30 @@ impl FaultInjector<'_> {
     /// Retries the waiting faults, oldest first.
     pub(super) fn retry_waiting(&mut self, at: u64) {
         for _ in 0..self.triggers.waiting.len() {
-            let Some((trigger, index)) = self.triggers.waiting.pop_front() else {
+            let Some((trigger, index, node)) = self.triggers.waiting.pop_front() else {
                 break;
             };
-            if !self.try_start(at, self.index.fault(trigger, index)) {
-                self.triggers.waiting.push_back((trigger, index));
-            }
+            self.start_or_wait(at, trigger, index, node);
         }
     }
 }
 
 impl TriggerWatcher {
+    fn is_watching(&self, plan: &Plan, roles: &RoleTable, node: usize) -> bool {
+        let is_selected = || match &plan.faults.schedule[self.trigger].trigger {
+            FaultTrigger::After { on, .. } => roles.selects(plan, on, node),
+            _ => true,
+        };
+        self.remaining > 0 && !self.is_closed && self.nodes.contains(&node) && is_selected()
+    }
+
+    /// Uses up one occurrence, and returns the trigger's index.
+    fn count_hit(&mut self, plan: &Plan) -> usize {
+        self.remaining -= 1;
+        self.is_closed = plan.faults.schedule[self.trigger].follows.is_some();
+        self.trigger
+    }
+
     /// Records a match, and returns `false` if the same console line has matched before.
     fn is_new(&mut self, node: usize, activity: GuestActivity<'_>) -> bool {
         match activity {
@@ -243,6 +315,8 @@ impl TriggerCondition {
     fn new(signal: &TriggerSignal) -> Self {
         use crate::plan::model::ConsolePattern;
         match signal {
+            TriggerSignal::Role { name } => Self::Role(name.clone()),
+            TriggerSignal::Followed => Self::Followed,
             TriggerSignal::Event { name } => Self::Event(name.clone()),
             TriggerSignal::FaultEnded { kinds } => Self::FaultEnded(kinds.clone()),
             // Plan compilation has already rejected invalid patterns.

@@ -11,6 +11,7 @@ use super::control::NodeControl;
 use super::dense::WARM_UP_NS;
 use super::queue::ScheduledEvent;
 use crate::outcome::event::InjectedFault;
+use crate::plan::fault::WriteSurge;
 use crate::plan::model::GuestSource;
 use crate::scenario::vocab::Family;
 
@@ -19,6 +20,9 @@ pub(crate) const BURST_PROCESS: &str = "chaosrun-burst";
 /// The delay of a burst after a guest's report, besides the latency of networks. It must exceed the length
 /// of a window, whose end would otherwise decide the time.
 const REPORT_DELAY_NS: u64 = 10_000_000;
+
+/// The interval at which a fault with `writes` counts them.
+const COUNT_EVERY_NS: u64 = 10_000_000;
 
 /// The time tells the faults of the environment from others, because a finding does not keep their source.
 pub(super) fn needs_burst(began_ns: u64, fault: &InjectedFault) -> bool {
@@ -40,6 +44,47 @@ impl FaultInjector<'_> {
             .signal_workloads(if is_disturbed { "fault" } else { "healed" });
     }
 
+    /// Starts the surge of a fault, if it has one, and adds that to its event.
+    pub(super) fn begin_surge(
+        &mut self,
+        at: u64,
+        id: u64,
+        surge: Option<WriteSurge>,
+        fault: &mut InjectedFault,
+    ) {
+        let Some(WriteSurge { writes }) = surge else {
+            return;
+        };
+        self.control.signal_workloads("surge");
+        let (key, value) =
+            writes.map_or(("surge", true.into()), |writes| ("writes", writes.into()));
+        fault.details.named.insert(key.to_owned(), value);
+        if let Some(writes) = writes {
+            let total = self.acknowledgements.count.saturating_add(writes);
+            self.queue.add(
+                at + COUNT_EVERY_NS,
+                ScheduledEvent::CountWrites { id, total },
+            );
+        }
+    }
+
+    pub(super) fn count_writes(&mut self, at: u64, id: u64, total: u64) {
+        if self.acknowledgements.count >= total {
+            self.end_fault(at, id);
+        } else if self.active.contains_key(&id) {
+            self.queue.add(
+                at + COUNT_EVERY_NS,
+                ScheduledEvent::CountWrites { id, total },
+            );
+        }
+    }
+
+    pub(super) fn end_surge(&mut self) {
+        if !self.active.values().any(|fault| fault.has_surge) {
+            self.control.signal_workloads("ebb");
+        }
+    }
+
     /// Reports that a program has become ready. `at` is `None` before the scenario starts.
     pub(crate) fn on_program_ready(&mut self, at: Option<u64>, node: usize) {
         let was_restarted = self.control.nodes.get_mut(node).is_ready.replace(true) == Some(false);
@@ -55,12 +100,16 @@ impl FaultInjector<'_> {
                     .min(self.quiet_from_ns)
                     .max(self.control.now),
             );
+            if self.index.has_promises() && !self.triggers.waiting.is_empty() {
+                self.queue
+                    .add(at.max(self.control.now), ScheduledEvent::Retry);
+            }
         }
     }
 }
 
 impl NodeControl<'_> {
-    /// Sends `start`, `fault`, `healed` or `quiet` to each workload.
+    /// Sends `start`, `fault`, `healed`, `surge`, `ebb` or `quiet` to each workload.
     pub(super) fn signal_workloads(&mut self, phase: &str) {
         let plan = self.plan;
         for (name, guest) in &plan.guests {

@@ -9,3 +9,4 @@ pub(super) mod rate_limit;
 pub(super) mod readiness;
 pub(super) mod start_order;
 pub(super) mod startup;
+pub(super) mod traffic;

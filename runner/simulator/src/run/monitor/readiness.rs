@@ -55,7 +55,7 @@ impl ReadinessMonitor {
         let nodes = plan.nodes.iter().map(|node| NodeReadiness {
             processes: node.workloads.len(),
             set_up_pids: BTreeSet::new(),
-            ready: node.runs_suite || by_setup && node.workloads.is_empty(),
+            ready: node.runs_suite || node.is_spare || by_setup && node.workloads.is_empty(),
         });
         let jobs = plan.nodes.iter().enumerate().flat_map(|(index, node)| {
             plan.possible_jobs(node)

@@ -8,6 +8,7 @@ mod store;
 use std::collections::BTreeMap;
 
 use super::enums::{choice, variant};
+use super::tolerance::promised_outage_ns;
 use super::{Lowerer, clip, guest};
 use crate::plan::ModelRule;
 use crate::plan::history::HistoryCheck;
@@ -45,6 +46,7 @@ pub(super) struct PendingWorkload<'a> {
     actions: Vec<String>,
     network: String,
     port: u16,
+    outage_ns: Option<u64>,
 }
 
 impl Lowerer<'_> {
@@ -115,6 +117,7 @@ impl Lowerer<'_> {
             servers,
             network,
             port,
+            outage_ns,
             ..
         } = workload;
         let own = nodes.len() - 1;
@@ -122,13 +125,20 @@ impl Lowerer<'_> {
         spec.servers
             .extend(servers.into_iter().filter_map(|server| {
                 let mut nics = nodes[if is_local { own } else { server }].nics.iter();
+                let address = &nics.find(|nic| nic.network == network)?.address;
+                let name = &nodes[server].name;
+                let host = if self.moves_addresses && !is_local {
+                    name
+                } else {
+                    address
+                };
                 Some(WorkloadServer {
-                    node: nodes[server].name.clone(),
-                    host: nics.find(|nic| nic.network == network)?.address.clone(),
+                    node: name.clone(),
+                    host: host.clone(),
                     port,
                 })
             }));
-        let properties = self.workload_properties(block, &spec);
+        let properties = self.workload_properties(block, &spec, outage_ns);
         let name = format!("workload-{}", spec.name);
         let program = GuestSource::Workload {
             spec: Box::new(spec),
@@ -159,6 +169,7 @@ impl Lowerer<'_> {
         let is_sql = matches!(client, WorkloadClient::Postgres | WorkloadClient::Mysql);
         let is_bank = generator == WorkloadGenerator::Bank;
         let rate = block.rate("rate");
+        let outage_ns = promised_outage_ns(body);
         let mut spec = WorkloadSpec {
             name: block.name.as_ref()?.value.clone(),
             generator,
@@ -182,6 +193,7 @@ impl Lowerer<'_> {
             reads: block.ratio("reads"),
             wide_data: block.bool("maintenance"),
             checks_servers: false,
+            checks_availability: outage_ns.is_some(),
         };
         self.reject_unused_workload_keys(block, &spec);
         self.check_workload_ranges(block, &spec);
@@ -192,6 +204,14 @@ impl Lowerer<'_> {
         }
         let on = self.nodes_of(block, "on")?;
         let servers = self.members(&on).to_vec();
+        if outage_ns.is_some() && spec.concurrency < servers.len() as u64 {
+            let diag = Diag::error(
+                codes::OUT_OF_RANGE,
+                "`outage` needs a connection for each server",
+            )
+            .label(block.span_of("concurrency"), "too few connections");
+            self.push(diag.help(format!("set `concurrency={}`", servers.len())));
+        }
         let port = block.unsigned("port").and_then(|port| port.try_into().ok());
         Some(PendingWorkload {
             block,
@@ -201,6 +221,7 @@ impl Lowerer<'_> {
             port: port.unwrap_or(support(client).port),
             on,
             actions: Vec::new(),
+            outage_ns,
         })
     }
 
@@ -336,6 +357,7 @@ impl Lowerer<'_> {
         &mut self,
         block: &ScenarioBlock,
         spec: &WorkloadSpec,
+        outage_ns: Option<u64>,
     ) -> Vec<PropertySpec> {
         use WorkloadGenerator::{Bank, ListAppend, Lock, Queue, RwRegister, UniqueIds};
         let mut defaults = HistoryCheck::new(spec.generator.model());
@@ -365,6 +387,17 @@ impl Lowerer<'_> {
             ("history", history),
             ("writes-resume", recovery(RecoveryGoal::WritesResume)),
             reads,
+            (
+                "available",
+                outage_ns.map(|within_ns| PropertyCheck::Available {
+                    workload: spec.name.clone(),
+                    within_ns,
+                }),
+            ),
+            (
+                "throughput-returns",
+                outage_ns.and(recovery(RecoveryGoal::ThroughputReturns)),
+            ),
             (
                 "consistent",
                 recovery(RecoveryGoal::ServersConsistent).filter(|_| spec.checks_servers),

@@ -227,7 +227,7 @@ const TARGET: &[KeyDef] = &[
         "target",
         ValueType::Names(NameKind::Selector),
         "The affected nodes: names, `tag:NAME`, `role:NAME`, or one of `all`, `any`, \
-         `minority` and `majority`.",
+         `minority`, `majority` and `triggered`.",
     )
     .default("all"),
     key(
@@ -272,6 +272,21 @@ const LASTING: &[KeyDef] = &[key(
     "The duration, or a range for a random one. Without it, the fault lasts until the quiet \
      period, or until a `heal` or `resume` ends it.",
 )];
+
+/// The keys of faults that can leave a node behind.
+const LAGGING: &[KeyDef] = &[
+    key(
+        "surge",
+        ValueType::Bool,
+        "Whether workloads write as fast as they can while the fault lasts.",
+    )
+    .default("false"),
+    key(
+        "writes",
+        ValueType::Int(1, 1_000_000),
+        "Ends the fault after this many successful writes, unless `for` is over first. It implies `surge`.",
+    ),
+];
 
 /// One key per fault kind, shared by all triggers.
 pub const KINDS: &[KeyDef] = &{

@@ -1,6 +1,6 @@
 //! The vocabulary of network faults, which drop, delay or damage frames.
 
-use super::{COMMON, KeyDef, LASTING, NameKind, SectionDef, ValueType, key};
+use super::{COMMON, KeyDef, LAGGING, LASTING, NameKind, SectionDef, ValueType, key};
 
 /// The keys that select the affected frames.
 const FRAMES: &[KeyDef] = &[
@@ -84,9 +84,16 @@ fault!(
                 "The nodes to cut off, each from all others: names, `any` or `minority`."
             ),
             key(
+                "shape",
+                ValueType::Choice(&["link", "bridge", "ring", "inbound"]),
+                "A partial partition of random nodes: one cut `link`, two sides that a `bridge` node still \
+                 reaches, a `ring` in which each node reaches only two others, or one node that gets no \
+                 `inbound` frames. A `ring` may also list its nodes in order, each as a `side`."
+            ),
+            key(
                 "among",
                 ValueType::Names(NameKind::Selector),
-                "The nodes that `groups` and `isolate` apply to. All others, such as \
+                "The nodes that `groups`, `isolate` and `shape` apply to. All others, such as \
                  clients, still reach every node."
             )
             .default("all"),
@@ -99,6 +106,7 @@ fault!(
             .default("false"),
         ],
         LASTING,
+        LAGGING,
         COMMON
     ]
 );
@@ -108,13 +116,20 @@ fault!(
     "heal",
     &["network"],
     false,
-    "Ends the active network faults early.",
+    "Ends the active network faults early, or one fault of any kind.",
     [
-        &[key(
-            "network",
-            ValueType::Name(NameKind::Network),
-            "The network to heal. The default is all networks."
-        ),],
+        &[
+            key(
+                "network",
+                ValueType::Name(NameKind::Network),
+                "The network to heal. The default is all networks."
+            ),
+            key(
+                "fault",
+                ValueType::Text,
+                "The `name` of the only fault to end."
+            ),
+        ],
         COMMON
     ]
 );

@@ -1,6 +1,6 @@
 //! The vocabulary of node faults, which affect a whole machine.
 
-use super::{COMMON, LASTING, TARGET, ValueType, key};
+use super::{COMMON, LAGGING, LASTING, TARGET, ValueType, key};
 use crate::scenario::vocab::{NameKind, SectionDef};
 
 fault!(
@@ -11,12 +11,26 @@ fault!(
     "Stops nodes immediately. Their RAM and their unflushed disk writes are lost.",
     [
         TARGET,
-        &[key(
-            "restart-after",
-            ValueType::DurationRange,
-            "The delay before the nodes restart, or a range for a random one. Without it, \
-             they stay down until a `restart` or the quiet period."
-        ),],
+        &[
+            key(
+                "restart-after",
+                ValueType::DurationRange,
+                "The delay before the nodes restart, or a range for a random one. Without it, \
+                 they stay down until a `restart` or the quiet period."
+            ),
+            key(
+                "new-disks",
+                ValueType::Bool,
+                "Whether their disks are replaced with ones as at the first start."
+            )
+            .default("false"),
+            key(
+                "new-address",
+                ValueType::Bool,
+                "Whether they come back with other IP addresses. It needs `new-addresses` in `tolerates`."
+            )
+            .default("false"),
+        ],
         COMMON
     ]
 );
@@ -29,12 +43,20 @@ fault!(
     "Starts nodes that are down, and resets nodes that are running.",
     [
         TARGET,
-        &[key(
-            "guest",
-            ValueType::Name(NameKind::Guest),
-            "A guest that replaces the nodes' first guest from now on: an [upgrade](COMPOSE.md#upgrades) \
-             or a downgrade."
-        )],
+        &[
+            key(
+                "guest",
+                ValueType::Name(NameKind::Guest),
+                "A guest that replaces the nodes' first guest from now on: an [upgrade](COMPOSE.md#upgrades) \
+                 or a downgrade."
+            ),
+            key(
+                "grace",
+                ValueType::Duration,
+                "Makes it a clean reboot: the programs get their stop signal and this long to exit, and the \
+                 disks are synced."
+            ),
+        ],
         COMMON
     ]
 );
@@ -57,7 +79,7 @@ fault!(
     &["target"],
     true,
     "Freezes nodes. When they resume, they notice only that time has passed.",
-    [TARGET, LASTING, COMMON]
+    [TARGET, LASTING, LAGGING, COMMON]
 );
 
 fault!(

@@ -96,6 +96,16 @@ fault!(
 );
 
 fault!(
+    CONNECTION_HOLD,
+    "connection-hold",
+    &["target"],
+    true,
+    "Holds back one direction of the next TCP connection or UDP flow on which a target sends data. All of it \
+     arrives when the fault ends, even if the sender is gone by then.",
+    [TARGET, CONNECTION, LASTING, COMMON]
+);
+
+fault!(
     CONNECTION_RESET,
     "connection-reset",
     &["target"],
@@ -146,5 +156,6 @@ kinds! {
         ConnectionReset = CONNECTION_RESET, Disruption, "Resets one connection.";
         FileCorrupt = FILE_CORRUPT, Targeted, "Corrupts a file.";
         FileTruncate = FILE_TRUNCATE, Targeted, "Truncates a file.";
+        ConnectionHold = CONNECTION_HOLD, Targeted, "Delivers one connection's data late.";
     }
 }

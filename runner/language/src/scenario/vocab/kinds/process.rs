@@ -98,6 +98,15 @@ fault!(
     ]
 );
 
+fault!(
+    JOIN,
+    "join",
+    &["target"],
+    true,
+    "Starts the programs of `spare` nodes, which then add themselves to the cluster.",
+    [TARGET, COMMON]
+);
+
 kinds! {
     /// The kinds of process fault.
     ProcessKind {
@@ -105,5 +114,6 @@ kinds! {
         ProcessPause = PROCESS_PAUSE, Disruption, "Freezes a process.";
         ProcessRestart = PROCESS_RESTART, Disruption, "Restarts a process.";
         Exec = EXEC, Operation, "Runs a command.";
+        Join = JOIN, Operation, "Starts a spare node.";
     }
 }

@@ -69,6 +69,9 @@ impl KnownSite {
         } = &self.class;
         let is_crash = matches!(step, DenseStep::Crash | DenseStep::PowerLoss);
         let base = match phase {
+            _ if step == DenseStep::LateMessage => {
+                8 * u64::from((*kind, *phase) == (CallKind::Send, CallPhase::Before))
+            }
             CallPhase::Flush(_) if step != DenseStep::PowerLoss => 0,
             // A later flush is usually a file system's own commit.
             CallPhase::Flush(1) => 48,

@@ -4,14 +4,29 @@ use chaosrun_chance::Chance;
 use chaosrun_vmm::tape::fault_stream;
 use chaosrun_vmm::trace::CallEvent;
 
-use super::super::permits::{FaultPermit, PermitSource, fault_target, suits_dense_timelines};
+use super::super::permits::{
+    FaultPermit, PermitSource, allows_lag, fault_target, suits_dense_timelines,
+};
 use super::super::probe::SiteFault;
 use super::super::storm::log_uniform_over;
 use super::super::{FaultInjector, SEQUENCE, is_crash};
-use super::{MS, Strike};
-use crate::plan::fault::{CrashState, FaultEffect, NodeAction, NodePick};
+use super::{MS, PlannedStrike, Strike};
+use crate::plan::fault::{
+    CrashState, DiskAction, FaultEffect, FaultSpec, NetworkAction, NodeAction, NodePick,
+    PartitionLayout, Upgrade,
+};
 use crate::scenario::vocab::{Family, FaultKind, NetworkKind, NodeKind, ProcessKind};
 
+const PARTITION: FaultKind = FaultKind::Network(NetworkKind::Partition);
+const JOIN: FaultKind = FaultKind::Process(ProcessKind::Join);
+/// A spare joins before one in this many faults.
+const JOIN_ODDS: u64 = 6;
+/// The longest fault that waits for a reaction, if the scenario leaves the duration open.
+const OPEN_ENDED_NS: u64 = 10_000 * MS;
+/// One in this many outages and slow disks lasts about as long as a measured timeout.
+const NEAR_TIMEOUT_ODDS: u64 = 4;
+/// The first reactions to an outage that count as timeouts.
+const MEASUREMENTS: u64 = 2;
 /// One in this many power losses hits all nodes, if the scenario allows that.
 const ALL_NODES_ODDS: u64 = 4;
 /// Crashes have a small share because of their cost, but each kind comes early once.
@@ -35,11 +50,38 @@ pub(in crate::run::injector) enum DenseStep {
     Crash,
     /// A hold or an error of the call, or a fault of its connection.
     Operation,
+    /// A partition for a number of writes.
+    Lag,
+    /// A hold of one connection's data.
+    LateMessage,
+    /// A graceful restart or an upgrade, often of one server after another.
+    Rolling,
     Other,
 }
 
 impl DenseStep {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 9] = [
+        Self::Partition,
+        Self::Pause,
+        Self::PowerLoss,
+        Self::Crash,
+        Self::Operation,
+        Self::Lag,
+        Self::LateMessage,
+        Self::Rolling,
+        Self::Other,
+    ];
+
+    pub const IN_CATCH_UP: [Self; 5] = [
+        Self::Partition,
+        Self::Pause,
+        Self::PowerLoss,
+        Self::Crash,
+        Self::Operation,
+    ];
+
+    /// The steps that plan no further ones.
+    pub const BRIEF: [Self; 6] = [
         Self::Partition,
         Self::Pause,
         Self::PowerLoss,
@@ -50,8 +92,11 @@ impl DenseStep {
 
     pub const DURING_RESTART: [Self; 3] = [Self::Partition, Self::Pause, Self::Other];
 
-    fn of(kind: FaultKind) -> Self {
+    fn of(permit: &FaultPermit<'_>) -> Self {
+        let (kind, generator) = (permit.kind, permit.generator());
         match kind {
+            FaultKind::Process(ProcessKind::ProcessRestart) if generator.is_some() => Self::Rolling,
+            _ if permit.upgrade().is_some() => Self::Rolling,
             FaultKind::Network(NetworkKind::Partition) => Self::Partition,
             FaultKind::Node(NodeKind::Pause) | FaultKind::Process(ProcessKind::ProcessPause) => {
                 Self::Pause
@@ -98,9 +143,26 @@ impl<'p> FaultInjector<'p> {
     ) -> Vec<FaultPermit<'p>> {
         let mut permits = self.permits(at, node);
         permits.retain(|permit| {
-            // Any permit allows a short hold.
-            suits_dense_timelines(self.plan, permit.kind)
-                && (step == DenseStep::Operation || step == DenseStep::of(permit.kind))
+            let is_upgraded =
+                |it: &Upgrade| !it.rolls_back && self.control.nodes.guest(node) == Some(&it.new);
+            let suits_step = match step {
+                // Any permit allows a short hold.
+                DenseStep::Operation => true,
+                DenseStep::Lag => {
+                    permit.kind == PARTITION && permit.is_open_ended() && allows_lag(self.plan)
+                }
+                DenseStep::LateMessage => {
+                    permit.kind == PARTITION
+                        && permit.generator().is_some()
+                        && self.dense.late_message.is_none()
+                }
+                _ => {
+                    step == DenseStep::of(permit)
+                        && permit.kind != JOIN
+                        && !permit.upgrade().is_some_and(is_upgraded)
+                }
+            };
+            suits_step && suits_dense_timelines(self.plan, permit.kind)
         });
         permits
     }
@@ -132,6 +194,17 @@ impl<'p> FaultInjector<'p> {
                 DenseStep::PowerLoss => 24,
                 DenseStep::Crash => 8,
                 DenseStep::Operation => 2,
+                DenseStep::Lag => u64::from(self.dense.serves_in_faults != Some(false)),
+                DenseStep::LateMessage => 3 * u64::from(is_cluster),
+                DenseStep::Rolling
+                    if self
+                        .step_permits(at, step, node)
+                        .iter()
+                        .any(|it| it.upgrade().is_some()) =>
+                {
+                    6
+                }
+                DenseStep::Rolling => 2,
                 DenseStep::Other => style.others,
             };
             let is_first_crash = matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
@@ -178,6 +251,13 @@ impl<'p> FaultInjector<'p> {
         node: usize,
         call: Option<&CallEvent>,
     ) -> Vec<SiteFault<'p>> {
+        if step == DenseStep::LateMessage {
+            let longest_ns = self
+                .step_permits(at, step, node)
+                .first()
+                .map(|permit| self.longest_ns(at, permit));
+            return Vec::from_iter(longest_ns.map(|ns| SiteFault::Late((ns, ns).into())));
+        }
         let at_call = call.map(|event| self.site_faults(at, event));
         let mut at_call = at_call.unwrap_or_default();
         if step == DenseStep::Operation {
@@ -203,9 +283,134 @@ impl<'p> FaultInjector<'p> {
         permits.map(SiteFault::Permitted).collect()
     }
 
+    /// The longest time that a fault may wait for the system. TCP needs as long again to resume, which
+    /// must not use up the quiet period.
+    fn longest_ns(&self, at: u64, permit: &FaultPermit<'_>) -> u64 {
+        let open_ns = OPEN_ENDED_NS.min(self.quiet_from_ns.saturating_sub(at) / 2);
+        permit
+            .duration
+            .max_ns
+            .max(if permit.is_open_ended() { open_ns } else { 0 })
+    }
+
+    /// Sometimes starts a spare, so that the next fault meets its join.
+    pub(super) fn maybe_join(&mut self, at: u64) {
+        let mut permits = (0..self.plan.nodes.len()).flat_map(|node| self.permits(at, node));
+        if let Some(permit) = permits.find(|permit| permit.kind == JOIN)
+            && self.random.stream(SEQUENCE).below(JOIN_ODDS) == 0
+            && let Some(join) = self.use_permit(SEQUENCE, permit)
+        {
+            self.try_start(at, &join);
+        }
+    }
+
+    /// Starts a fault. The inner value is its ID, if it lasts.
+    pub(super) fn start_own_fault(&mut self, at: u64, fault: &FaultSpec) -> Option<Option<u64>> {
+        let first_id = self.control.next_id;
+        self.try_start(at, fault)
+            .then(|| self.own_faults().into_iter().find(|id| *id >= first_id))
+    }
+
+    /// Sets how long a permitted fault lasts at most. Returns whether it must run for all of that time.
+    fn size_fault(
+        &mut self,
+        at: u64,
+        planned: PlannedStrike,
+        permit: &FaultPermit<'_>,
+        fault: &mut FaultSpec,
+    ) -> bool {
+        let longest_ns = self.longest_ns(at, permit);
+        let is_outage = matches!(planned.step, DenseStep::Partition | DenseStep::Pause);
+        let is_slow_disk = matches!(fault.action, FaultEffect::Disk(DiskAction::DiskSlow { .. }));
+        let is_drawn_near = (is_outage || is_slow_disk)
+            && self.random.stream(SEQUENCE).below(NEAR_TIMEOUT_ODDS) == 0;
+        let near_ns = planned
+            .duration_ns
+            .or_else(|| is_drawn_near.then(|| self.draw_near_timeout(longest_ns))?);
+        let (ns, runs_out) = match (&mut fault.action, near_ns) {
+            _ if planned.step == DenseStep::Lag => {
+                self.raise_lag(fault, longest_ns);
+                return true;
+            }
+            (FaultEffect::Disk(DiskAction::DiskSlow { disks, by }), Some(ns))
+                if permit.generator().is_some() =>
+            {
+                (*by, disks.times) = (
+                    (ns, ns).into(),
+                    Some(self.random.stream(SEQUENCE).range(1, 3)),
+                );
+                (longest_ns.min(3 * ns), true)
+            }
+            _ if !is_outage || fault.duration.is_none() => return false,
+            (_, Some(ns)) => {
+                if planned.duration_ns.is_none() {
+                    self.plan_row(PlannedStrike {
+                        kind: Some(permit.kind),
+                        duration_ns: Some(ns),
+                        ..planned
+                    });
+                }
+                (ns, true)
+            }
+            // Writes go on during most partial partitions, and the harm comes with the timeouts.
+            (
+                FaultEffect::Network(NetworkAction::Partition {
+                    split: PartitionLayout::Partial { .. },
+                    ..
+                }),
+                _,
+            ) => {
+                let max_ns = permit.duration.max_ns;
+                (
+                    self.random
+                        .stream(SEQUENCE)
+                        .range(max_ns / 4, max_ns + max_ns / 4)
+                        .min(max_ns),
+                    true,
+                )
+            }
+            _ => (
+                self.draw_longest_outage(permit.duration.max_ns, longest_ns),
+                false,
+            ),
+        };
+        fault.duration = Some((ns, ns).into());
+        runs_out
+    }
+
+    /// Lets half of the graceful restarts and upgrades go on with the other servers.
+    fn plan_roll(&mut self, at: u64, first: PlannedStrike, kind: FaultKind) {
+        if first.kind.is_some()
+            || !self.dense.planned.is_empty()
+            || self.random.stream(SEQUENCE).below(2) == 0
+        {
+            return;
+        }
+        for node in (0..self.plan.nodes.len()).filter(|node| *node != first.node) {
+            if self
+                .step_permits(at, first.step, node)
+                .iter()
+                .any(|permit| permit.kind == kind)
+            {
+                let place = self
+                    .random
+                    .stream(SEQUENCE)
+                    .below(self.dense.planned.len() as u64 + 1);
+                self.dense.planned.insert(
+                    place as usize,
+                    PlannedStrike {
+                        node,
+                        kind: Some(kind),
+                        ..first
+                    },
+                );
+            }
+        }
+    }
+
     /// Draws when a partition or pause ends if no write succeeds. Most wait for a failover once the system
     /// has shown that it can do without a node. The rest end before or around its timeouts.
-    fn draw_longest_outage(&mut self, max_ns: u64) -> u64 {
+    fn draw_longest_outage(&mut self, max_ns: u64, longest_ns: u64) -> u64 {
         let sixteenths = match self.dense.serves_in_faults {
             _ if !self.has_several_servers() => 2,
             Some(true) => 10,
@@ -214,29 +419,34 @@ impl<'p> FaultInjector<'p> {
         };
         let stream = self.random.stream(SEQUENCE);
         match stream.below(16) < sixteenths {
-            true => max_ns,
+            true if self.dense.serves_in_faults == Some(false) => max_ns,
+            true => longest_ns,
             false => log_uniform_over(stream, SHORTEST_OUTAGE_NS.min(max_ns), (max_ns / 2).max(1)),
         }
     }
 
-    /// Injects a fault at `node`, which is stopped at `call` if there is one. Returns how to end it.
+    /// Injects a fault at a node, which is stopped at `call` if there is one. Returns how to end it.
     pub(super) fn inject_dense_fault(
         &mut self,
         at: u64,
-        step: DenseStep,
-        node: usize,
+        planned: PlannedStrike,
         call: Option<&CallEvent>,
     ) -> Option<Strike> {
-        let faults = self.step_faults(at, step, node, call);
+        let PlannedStrike { step, node, .. } = planned;
+        let mut faults = self.step_faults(at, step, node, call);
+        if let Some(kind) = planned.kind {
+            faults.retain(|it| matches!(it, SiteFault::Permitted(permit) if permit.kind == kind));
+        }
         let chosen =
             *faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize)?;
-        let mut fault = self.draw_site_fault(SEQUENCE, chosen)?;
-        if let (SiteFault::Permitted(permit), Some(duration)) = (chosen, &mut fault.duration)
-            && matches!(step, DenseStep::Partition | DenseStep::Pause)
-        {
-            let ns = self.draw_longest_outage(permit.duration.max_ns);
-            *duration = (ns, ns).into();
-        }
+        self.dense.allows_partial = step == DenseStep::Partition && planned.kind.is_none();
+        let fault = self.draw_site_fault(SEQUENCE, chosen);
+        self.dense.allows_partial = false;
+        let mut fault = fault?;
+        let runs_out = match chosen {
+            SiteFault::Permitted(permit) => self.size_fault(at, planned, &permit, &mut fault),
+            _ => false,
+        };
         // At a flush, half of the power losses get a drawn state of the disk, and the rest lose all its
         // writes.
         if let Some(event) = call.filter(|_| self.random.stream(SEQUENCE).below(2) == 0) {
@@ -248,6 +458,31 @@ impl<'p> FaultInjector<'p> {
         {
             (*torn, *keep) = (Chance::NEVER, Some(CrashState::First(0)));
         }
+        let strike = self.draw_strike(at, step, runs_out);
+        self.dense.tried.insert(step);
+        let overlaps = self.dense_style().overlaps;
+        if matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
+            && self.has_several_servers()
+            && self.random.stream(SEQUENCE).below(8) < overlaps
+        {
+            self.dense.overlapped_crash_ns = Some(at);
+        }
+        let id = self.start_own_fault(at, &fault)?;
+        self.dense
+            .late_message
+            .iter_mut()
+            .for_each(|late| late.on_next_fault(at));
+        match (step, id) {
+            (DenseStep::Lag, Some(id)) => self.follow_laggard(at, id, node),
+            (DenseStep::LateMessage, Some(id)) => self.follow_late_message(at, id, node),
+            (DenseStep::Rolling, _) => self.plan_roll(at, planned, fault.action.kind()),
+            _ => {}
+        }
+        Some(strike)
+    }
+
+    /// Draws how a fault ends, unless it `runs_out`.
+    fn draw_strike(&mut self, at: u64, step: DenseStep, runs_out: bool) -> Strike {
         let is_outage = matches!(step, DenseStep::Partition | DenseStep::Pause);
         let stream = self.random.stream(SEQUENCE);
         let reactions =
@@ -257,23 +492,15 @@ impl<'p> FaultInjector<'p> {
                 true => 0,
                 false => log_uniform_over(stream, min_ns, max_ns),
             };
-        let strike = Strike {
+        // Other faults, such as a slow disk, do not stop writes, and need time to matter.
+        let least_ns = draw_or_zero(step != DenseStep::Other, LEAST_DURATION_NS);
+        Strike {
             began_ns: at,
-            // Other faults, such as a slow disk, do not stop writes, and need time to matter.
-            earliest_end_ns: at + draw_or_zero(step != DenseStep::Other, LEAST_DURATION_NS),
+            earliest_end_ns: if runs_out { u64::MAX } else { at + least_ns },
             linger_ns: Some(draw_or_zero(true, LINGER_NS)),
-            reactions_left: reactions,
-            may_overlap: step == DenseStep::Other,
-        };
-        self.dense.tried.insert(step);
-        let overlaps = self.dense_style().overlaps;
-        if matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
-            && self.has_several_servers()
-            && self.random.stream(SEQUENCE).below(8) < overlaps
-        {
-            self.dense.overlapped_crash_ns = Some(at);
+            reactions_left: reactions.filter(|_| !runs_out),
+            may_overlap: step == DenseStep::Other && !runs_out,
+            measurements_left: if is_outage { MEASUREMENTS } else { 0 },
         }
-
-        self.try_start(at, &fault).then_some(strike)
     }
 }

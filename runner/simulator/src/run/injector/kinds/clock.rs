@@ -34,8 +34,21 @@ pub(in crate::run::injector) enum ClockUndo {
 
 /// Draws the parameters of a clock fault.
 pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
-    let target = draw.target.clone();
+    let (target, sizes) = (draw.target.clone(), draw.sizes);
+    // Half of the promised faults are as large as they may be.
+    let mut up_to = |most: u64| match draw.stream.below(2) {
+        0 => draw.signed(most, most),
+        _ => draw.signed(most.div_ceil(8), most),
+    };
     match kind {
+        ClockKind::ClockSkew if let Some(sizes) = sizes => ClockAction::ClockSkew {
+            target,
+            by_ns: up_to(sizes.skew_ns),
+        },
+        ClockKind::ClockDrift if let Some(sizes) = sizes => ClockAction::ClockDrift {
+            target,
+            by_ppb: up_to(sizes.drift_ppb),
+        },
         ClockKind::ClockSkew => ClockAction::ClockSkew {
             target,
             by_ns: draw.signed(20 * MS, 5_000 * MS),
@@ -79,9 +92,23 @@ impl FaultResolver<'_> {
         name: &str,
         action: &ClockAction,
     ) -> Option<PreparedFault> {
+        let mut scheduled = self
+            .plan
+            .faults
+            .schedule
+            .iter()
+            .flat_map(|block| &block.faults);
+        // Two drifts could add up to more than the promise.
+        let is_limited = matches!(action, ClockAction::ClockDrift { .. })
+            && self.index.has_promises()
+            && !scheduled.any(|fault| fault.name == name);
         let traits = FaultTraits {
-            // A node's clock keeps running while the node is down, so every node is eligible.
-            needs: TargetRequirement::Nothing,
+            // A node's clock keeps running while the node is down.
+            needs: if is_limited {
+                TargetRequirement::SteadyClock
+            } else {
+                TargetRequirement::Nothing
+            },
             impairs: false,
             lasts: match action {
                 ClockAction::ClockSkew { .. } | ClockAction::ClockDrift { .. } => true,

@@ -3,7 +3,7 @@
 use chaosrun_chance::Chance;
 use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
 
-use super::{DrawContext, MS};
+use super::{DrawContext, MS, draw_partial_layout};
 use crate::plan::ModelRule;
 use crate::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
 use crate::plan::model::DurationRange;
@@ -21,7 +21,11 @@ use crate::scenario::vocab::NetworkKind;
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum NetworkEffect {
     Link(LinkFault),
-    Heal { networks: Vec<usize> },
+    Heal {
+        networks: Vec<usize>,
+    },
+    /// Ends the active faults with this name.
+    EndFault(String),
 }
 
 /// The undo step of a network fault: the ID of the link fault to disarm, and its network.
@@ -51,7 +55,11 @@ pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<Netw
                 0 => "all".to_owned(),
                 _ => draw.among.clone(),
             };
+            let partial = ModelRule::DistributedFaults
+                .applies_to(draw.model)
+                .then(|| draw_partial_layout(draw.stream, &draw.among, draw.among_count));
             let split = match draw.stream.below(3) {
+                _ if let Some(Some(partial)) = partial => partial,
                 0 => PartitionLayout::Groups { count: 2, among },
                 _ => PartitionLayout::Isolate {
                     target: frames.from,
@@ -179,7 +187,16 @@ impl FaultResolver<'_> {
                 split,
                 one_way,
             } => self.prepare_partition(name, networks, split, *one_way),
-            NetworkAction::Heal { networks } => {
+            NetworkAction::Heal {
+                fault: Some(name), ..
+            } => Some(PreparedFault {
+                effects: vec![ResolvedEffect::Network(NetworkEffect::EndFault(
+                    name.clone(),
+                ))],
+                details: vec![("fault", name.as_str().into())],
+                ..PreparedFault::default()
+            }),
+            NetworkAction::Heal { networks, .. } => {
                 let detail = self
                     .network_detail(networks)
                     .filter(|_| self.plan.has(ModelRule::NamedHealEvents));
@@ -236,108 +253,11 @@ impl FaultResolver<'_> {
     }
 
     /// The `network` parameter for the event, if the fault affects just one of several networks.
-    fn network_detail(&self, networks: &[String]) -> Option<FaultDetail> {
+    pub(super) fn network_detail(&self, networks: &[String]) -> Option<FaultDetail> {
         let [one] = networks else {
             return None;
         };
         (self.plan.selectable_networks().len() > 1).then(|| ("network", one.as_str().into()))
-    }
-
-    /// Resolves the sides of a partition. With `isolate`, the last side holds the remaining nodes.
-    fn draw_sides(
-        &mut self,
-        name: &str,
-        networks: &[usize],
-        split: &PartitionLayout,
-    ) -> Option<Vec<Vec<usize>>> {
-        let mut members: Vec<usize> = networks
-            .iter()
-            .flat_map(|n| self.index.members(*n))
-            .collect();
-        members.sort_unstable();
-        members.dedup();
-        if let PartitionLayout::Groups { among, .. } | PartitionLayout::Isolate { among, .. } =
-            split
-        {
-            let among = self.index.node_set(among);
-            members.retain(|node| among.contains(node));
-        }
-        Some(match split {
-            PartitionLayout::Sides { sides } => {
-                sides.iter().map(|side| self.index.node_set(side)).collect()
-            }
-            PartitionLayout::Groups { count, .. } => self.draw_groups(
-                name,
-                &members,
-                usize::try_from(*count).unwrap_or(usize::MAX),
-            ),
-            PartitionLayout::Isolate { target, .. } => {
-                let off = self.pick_targets(name, target, |this, node| this.nodes.is_up(node))?;
-                let rest = members
-                    .iter()
-                    .copied()
-                    .filter(|node| !off.contains(node))
-                    .collect();
-                // The isolated nodes are also cut off from each other.
-                let mut sides: Vec<Vec<usize>> = off.into_iter().map(|node| vec![node]).collect();
-                sides.push(rest);
-                sides
-            }
-        })
-    }
-
-    fn prepare_partition(
-        &mut self,
-        name: &str,
-        networks: &[String],
-        split: &PartitionLayout,
-        one_way: bool,
-    ) -> Option<PreparedFault> {
-        let network_detail = self.network_detail(networks);
-        let networks = self.index.networks(networks);
-        let sides = self.draw_sides(name, &networks, split)?;
-        let isolates = matches!(split, PartitionLayout::Isolate { .. });
-        let mut prepared = PreparedFault::default();
-        for network in networks {
-            for (i, from) in sides.iter().enumerate() {
-                for (j, to) in sides.iter().enumerate() {
-                    // A one-way partition drops what the first side sends or, with `isolate`, what
-                    // each isolated node sends.
-                    let sends = if isolates {
-                        i + 1 < sides.len()
-                    } else {
-                        i == 0
-                    };
-                    if i == j || from.is_empty() || to.is_empty() || (one_way && !sends) {
-                        continue;
-                    }
-                    let fault = LinkFault {
-                        network,
-                        from: from.clone(),
-                        to: to.clone(),
-                        kind: LinkFaultKind::Down,
-                    };
-                    prepared.effects.push(fault.into());
-                }
-            }
-        }
-        if prepared.effects.is_empty() {
-            return None;
-        }
-        let largest = (0..sides.len()).max_by_key(|i| (sides[*i].len(), *i))?;
-        let cut_off = sides.iter().enumerate().filter(|(i, _)| *i != largest);
-        prepared.cost.nodes = cut_off.flat_map(|(_, side)| side.iter().copied()).collect();
-        prepared.targets = sides.iter().flatten().copied().collect();
-        let names = |side: &Vec<usize>| -> Vec<&str> {
-            side.iter()
-                .map(|node| self.plan.nodes[*node].name.as_str())
-                .collect()
-        };
-        let side_names: Vec<Vec<&str>> = sides.iter().map(names).collect();
-        prepared.cost.lasts = true;
-        prepared.details = vec![("sides", side_names.into()), ("one_way", one_way.into())];
-        prepared.details.extend(network_detail);
-        Some(prepared)
     }
 }
 
@@ -352,6 +272,23 @@ impl FaultInjector<'_> {
                 self.control
                     .command_world(WorldCommand::ArmLink { id, fault });
                 Some(UndoStep::Network(NetworkUndo { id, network }))
+            }
+            NetworkEffect::EndFault(name) => {
+                let named = self
+                    .active
+                    .iter_mut()
+                    .filter(|(_, fault)| fault.source == name && !fault.undo.is_empty());
+                let ids = Vec::from_iter(named.map(|(id, fault)| {
+                    fault
+                        .event
+                        .details
+                        .named
+                        .insert("healed".to_owned(), true.into());
+                    *id
+                }));
+                ids.into_iter()
+                    .for_each(|id| self.end_fault(self.control.now, id));
+                None
             }
             NetworkEffect::Heal { networks } => {
                 self.heal(&networks);

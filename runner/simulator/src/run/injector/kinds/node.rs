@@ -5,6 +5,7 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
 use super::DrawContext;
 use crate::plan::fault::{CrashState, NodeAction};
+use crate::plan::workload::DRIVER_DISK;
 use crate::run::injector::FaultInjector;
 use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::{FaultDetail, ratio};
@@ -24,6 +25,9 @@ pub(in crate::run::injector) enum NodeEffect {
         torn: Chance,
         keep: Option<CrashState>,
         restart_after: Option<u64>,
+        /// The disks that are replaced.
+        new_disks: Vec<usize>,
+        new_address: bool,
     },
     /// Has init write back these pages, and then applies the inner effect.
     WriteBack {
@@ -35,6 +39,10 @@ pub(in crate::run::injector) enum NodeEffect {
     Reset {
         node: usize,
         guest: Option<String>,
+        grace_ns: Option<u64>,
+    },
+    Join {
+        node: usize,
     },
     Pause {
         node: usize,
@@ -60,14 +68,38 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
     let target = draw.target.clone();
     let restart_after = Some(draw.duration);
     Some(match kind {
-        NodeKind::Kill => NodeAction::Kill {
-            target,
-            restart_after,
-        },
-        NodeKind::Restart => NodeAction::Restart {
-            target,
-            guest: None,
-        },
+        NodeKind::Kill => {
+            let may_move = draw.sizes.is_some() && draw.moves_addresses;
+            let may_replace = draw.sizes.is_some_and(|sizes| sizes.replaces_disks);
+            let new_disks = may_replace && (!may_move || draw.stream.below(2) == 0);
+            NodeAction::Kill {
+                target,
+                restart_after,
+                new_disks,
+                new_address: may_move && !new_disks,
+            }
+        }
+        NodeKind::Restart => {
+            let guest = draw
+                .sizes
+                .and_then(|sizes| sizes.upgrade.as_ref())
+                .map(|upgrade| {
+                    let goes_back = upgrade.rolls_back
+                        && draw
+                            .guest
+                            .map_or_else(|| draw.stream.below(3) == 0, |own| *own == upgrade.new);
+                    if goes_back {
+                        &upgrade.old
+                    } else {
+                        &upgrade.new
+                    }
+                });
+            NodeAction::Restart {
+                target,
+                guest: guest.cloned(),
+                grace_ns: guest.map(|_| draw.grace_ns),
+            }
+        }
         NodeKind::Pause => NodeAction::Pause { target },
         NodeKind::Resume => return None,
         NodeKind::PowerLoss => NodeAction::PowerLoss {
@@ -103,6 +135,20 @@ fn traits(action: &NodeAction) -> FaultTraits {
     }
 }
 
+/// The command that makes the pages durable that a power loss keeps.
+fn write_back(node: usize, keep: CrashState) -> OperationCommand {
+    let all_but = |except| OperationCommand::WriteBack { node, except };
+    match keep {
+        CrashState::All => all_but(0..0),
+        CrashState::Holes => OperationCommand::WriteBackWithHoles { node },
+        CrashState::First(count) => all_but(count..u64::MAX),
+        CrashState::AllBut(page) => all_but(page.saturating_sub(1)..page),
+        CrashState::Pattern { bits, length } => {
+            OperationCommand::WriteBackPattern { node, bits, length }
+        }
+    }
+}
+
 /// The parameters for the fault's event.
 fn details(action: &NodeAction) -> Vec<FaultDetail> {
     match action {
@@ -120,12 +166,29 @@ fn details(action: &NodeAction) -> Vec<FaultDetail> {
                 .collect()
         }
         NodeAction::Throttle { to, .. } => vec![("to", ratio(*to).into())],
-        NodeAction::Restart { guest, .. } => {
-            Vec::from_iter(guest.clone().map(|guest| ("guest", guest.into())))
+        NodeAction::Restart {
+            guest, grace_ns, ..
+        } => {
+            let grace = grace_ns.map(|ns| ("grace", duration(ns).into()));
+            guest
+                .clone()
+                .map(|guest| ("guest", guest.into()))
+                .into_iter()
+                .chain(grace)
+                .collect()
         }
-        NodeAction::Kill { .. } | NodeAction::Pause { .. } | NodeAction::Resume { .. } => {
-            Vec::new()
+        NodeAction::Kill {
+            new_disks,
+            new_address,
+            ..
+        } => {
+            let flags = [("new_disks", *new_disks), ("new_address", *new_address)].into_iter();
+            flags
+                .filter(|(_, is_set)| *is_set)
+                .map(|(key, _)| (key, true.into()))
+                .collect()
         }
+        NodeAction::Pause { .. } | NodeAction::Resume { .. } => Vec::new(),
     }
 }
 
@@ -140,6 +203,12 @@ impl FaultResolver<'_> {
                 ResolvedEffect::Node(this.node_effect(name, node, action))
             })?;
         prepared.details = details(action);
+        if let NodeAction::Kill {
+            new_disks: true, ..
+        } = action
+        {
+            prepared.cost.disks = prepared.targets.clone();
+        }
         let first = prepared.effects.first().and_then(|effect| match effect {
             ResolvedEffect::Node(NodeEffect::WriteBack { then, .. }) => Some(&**then),
             ResolvedEffect::Node(effect) => Some(effect),
@@ -160,7 +229,18 @@ impl FaultResolver<'_> {
         let after = action.restart_after();
         let restart_after = after.map(|range| self.draw_duration(name, range));
         match action {
-            NodeAction::Kill { .. } => NodeEffect::Down {
+            NodeAction::Kill {
+                new_disks,
+                new_address,
+                ..
+            } => NodeEffect::Down {
+                new_disks: {
+                    let disks = &self.plan.nodes[node].disks;
+                    (0..disks.len())
+                        .filter(|disk| *new_disks && disks[*disk].name != DRIVER_DISK)
+                        .collect()
+                },
+                new_address: *new_address,
                 node,
                 torn: Chance::NEVER,
                 keep: None,
@@ -189,6 +269,8 @@ impl FaultResolver<'_> {
                     torn,
                     keep: *keep,
                     restart_after,
+                    new_disks: Vec::new(),
+                    new_address: false,
                 };
                 match *write_back {
                     Some(pages) => NodeEffect::WriteBack {
@@ -199,8 +281,11 @@ impl FaultResolver<'_> {
                     None => down,
                 }
             }
-            NodeAction::Restart { guest, .. } => NodeEffect::Reset {
+            NodeAction::Restart {
+                guest, grace_ns, ..
+            } => NodeEffect::Reset {
                 node,
+                grace_ns: *grace_ns,
                 guest: guest.clone(),
             },
             NodeAction::Pause { .. } => NodeEffect::Pause { node },
@@ -223,31 +308,47 @@ impl FaultInjector<'_> {
                 torn,
                 keep,
                 restart_after,
+                new_disks,
+                new_address,
             } => {
-                let all_but = |except| OperationCommand::WriteBack { node, except };
-                self.control.operations.extend(keep.map(|keep| match keep {
-                    CrashState::All => all_but(0..0),
-                    CrashState::Holes => OperationCommand::WriteBackWithHoles { node },
-                    CrashState::First(count) => all_but(count..u64::MAX),
-                    CrashState::AllBut(page) => all_but(page.saturating_sub(1)..page),
-                    CrashState::Pattern { bits, length } => {
-                        OperationCommand::WriteBackPattern { node, bits, length }
-                    }
-                }));
+                self.control
+                    .operations
+                    .extend(keep.map(|keep| write_back(node, keep)));
+                let replace = |disk| OperationCommand::ReplaceDisk { node, disk };
+                self.control
+                    .operations
+                    .extend(new_disks.into_iter().map(replace));
                 self.take_down(at, node, torn, restart_after);
+                if new_address {
+                    self.control.move_addresses(node);
+                }
                 None
             }
             NodeEffect::WriteBack { node, pages, then } => {
                 self.begin_write_back(at, id, node, pages, *then);
                 None
             }
-            NodeEffect::Reset { node, guest } => {
+            NodeEffect::Join { node } => {
+                self.control.join(node);
+                None
+            }
+            NodeEffect::Reset {
+                node,
+                guest,
+                grace_ns,
+            } => {
                 if guest.is_some() {
                     self.control.nodes.get_mut(node).guest = guest;
                 }
-                // A reset is not a power loss: the disks keep their unflushed writes.
-                self.forget_pauses(node);
-                self.start_node(node);
+                match grace_ns {
+                    Some(grace_ns)
+                        if self.control.nodes.is_up(node)
+                            && self.control.nodes.get_mut(node).accepts_requests =>
+                    {
+                        self.begin_clean_reboot(at, node, grace_ns)
+                    }
+                    _ => self.reset_node(node),
+                }
                 None
             }
             NodeEffect::Pause { node } => {
@@ -273,6 +374,12 @@ impl FaultInjector<'_> {
                 Some(UndoStep::Node(NodeUndo::Throttle { node }))
             }
         }
+    }
+
+    /// A reset is not a power loss: the disks keep their unflushed writes.
+    pub(in crate::run::injector) fn reset_node(&mut self, node: usize) {
+        self.forget_pauses(node);
+        self.start_node(node);
     }
 
     /// Starts a new boot of a node. Active faults continue to apply to it.

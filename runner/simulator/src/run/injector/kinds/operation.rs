@@ -58,6 +58,7 @@ pub(super) fn draw(
         },
         OperationFaultKind::ConnectionStall => OperationAction::ConnectionStall { connection },
         OperationFaultKind::ConnectionReset => OperationAction::ConnectionReset { connection },
+        OperationFaultKind::ConnectionHold => OperationAction::ConnectionHold { connection },
         OperationFaultKind::FileCorrupt | OperationFaultKind::FileTruncate => return None,
     })
 }
@@ -90,6 +91,9 @@ impl FaultResolver<'_> {
             OperationAction::ConnectionStall { connection } => {
                 return self.prepare_connection(name, connection, ConnectionFaultKind::Stall);
             }
+            OperationAction::ConnectionHold { connection } => {
+                return self.prepare_connection(name, connection, ConnectionFaultKind::Hold);
+            }
             OperationAction::ConnectionReset { connection } => {
                 return self.prepare_connection(name, connection, ConnectionFaultKind::Reset);
             }
@@ -121,8 +125,7 @@ impl FaultResolver<'_> {
         prepared.cost.lasts = effect == OperationFault::Hold;
         prepared.effects.push(ResolvedEffect::Operation(effect));
         prepared.targets.insert(node);
-        self.index
-            .node_set(&target.from)
+        self.members(&target.from)
             .contains(&node)
             .then_some(prepared)
     }
@@ -136,8 +139,7 @@ impl FaultResolver<'_> {
         let from = self.pick_targets(name, &filter.target, |_, _| true)?;
         let mut prepared = PreparedFault::default();
         let receivers = self
-            .index
-            .node_set(&filter.to)
+            .members(&filter.to)
             .into_iter()
             .map(|node| &self.plan.nodes[node]);
         // Connections to shared volumes are never affected.

@@ -5,6 +5,8 @@ use std::path::Path;
 use chaosrun_protocol::control::Action as GuestAction;
 
 use super::DrawContext;
+use super::NodeEffect;
+use crate::plan::ModelRule;
 use crate::plan::fault::ProcessAction;
 use crate::plan::model::NodeSpec;
 use crate::plan::placeholder::PlaceholderExpander;
@@ -28,9 +30,20 @@ pub(super) fn draw(kind: ProcessKind, draw: &mut DrawContext<'_>) -> Option<Proc
         ProcessKind::ProcessRestart => ProcessAction::ProcessRestart {
             target,
             process,
-            grace_ns: 0,
-            signal: "TERM".to_owned(),
+            grace_ns: match ModelRule::DistributedFaults.applies_to(draw.model)
+                && draw.stream.below(4) != 0
+            {
+                true => draw.grace_ns,
+                false => 0,
+            },
+            signal: if ModelRule::DistributedFaults.applies_to(draw.model) && draw.has_containers {
+                "auto"
+            } else {
+                "TERM"
+            }
+            .to_owned(),
         },
+        ProcessKind::Join => ProcessAction::Join { target },
         ProcessKind::Exec => return None,
     })
 }
@@ -41,13 +54,25 @@ impl FaultResolver<'_> {
         name: &str,
         action: &ProcessAction,
     ) -> Option<PreparedFault> {
+        if let ProcessAction::Join { target } = action {
+            let traits = FaultTraits {
+                needs: TargetRequirement::Spare,
+                impairs: false,
+                lasts: false,
+            };
+            return self.prepare_on_nodes(name, target, traits, |_, node| {
+                ResolvedEffect::Node(NodeEffect::Join { node })
+            });
+        }
         let traits = FaultTraits {
             needs: TargetRequirement::Init,
             impairs: !matches!(action, ProcessAction::Exec { .. }),
             lasts: match action {
                 ProcessAction::ProcessKill { restart_after, .. } => restart_after.is_some(),
                 ProcessAction::ProcessPause { .. } => true,
-                ProcessAction::ProcessRestart { .. } | ProcessAction::Exec { .. } => false,
+                ProcessAction::ProcessRestart { .. }
+                | ProcessAction::Join { .. }
+                | ProcessAction::Exec { .. } => false,
             },
         };
         let mut prepared = self.prepare_on_nodes(name, action.target(), traits, |this, node| {
@@ -146,6 +171,7 @@ fn guest_action(
                 _ => 15,
             },
         },
+        ProcessAction::Join { .. } => unreachable!("the host holds a spare back, not its init"),
         ProcessAction::Exec { command, .. } => {
             run_request(process_name(command), command, process, nodes, node)
         }

@@ -1,0 +1,30 @@
+//! The sizes of the faults that a `tolerates` block derives.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What a system promises to survive, where that is more than a kind of fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FaultSizes {
+    /// The largest rate error of a clock, in parts per billion.
+    pub drift_ppb: u64,
+    /// The largest step of a date.
+    pub skew_ns: u64,
+    /// Whether a `kill` may replace the disks.
+    pub replaces_disks: bool,
+    /// What a `restart` changes.
+    pub upgrade: Option<Upgrade>,
+}
+
+/// Two versions that may run side by side.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Upgrade {
+    /// The guest with which nodes start.
+    pub old: String,
+    /// The guest that replaces it.
+    pub new: String,
+    /// Whether a node may return to the old guest.
+    pub rolls_back: bool,
+}

@@ -1,0 +1,94 @@
+//! A late message: the data of one connection waits while the timeline goes on, and arrives just after an
+//! election, a reconnection or a restart.
+
+use super::super::{FaultInjector, SEQUENCE};
+use super::{DenseStep, PlannedStrike};
+
+/// The most rare activities or new connections that the data waits for.
+const MAX_CUES: u64 = 6;
+
+/// When held data arrives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReleaseCue {
+    /// After this many rare activities of servers, such as the lines of an election.
+    Reactions(u64),
+    /// After servers have accepted this many connections.
+    Connections(u64),
+    /// At the first write after the next fault has begun, or after it has at this time.
+    Failover(Option<u64>),
+    /// Once the system has recovered from the next fault.
+    Recovery,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LateMessage {
+    fault: u64,
+    cue: ReleaseCue,
+}
+
+impl LateMessage {
+    pub const fn on_connection(&mut self) {
+        if let ReleaseCue::Connections(left) = &mut self.cue {
+            *left = left.saturating_sub(1);
+        }
+    }
+
+    pub const fn on_next_fault(&mut self, at: u64) {
+        if let ReleaseCue::Failover(began_ns @ None) = &mut self.cue {
+            *began_ns = Some(at);
+        }
+    }
+}
+
+impl FaultInjector<'_> {
+    /// Draws the end of the hold `fault`, and mostly plans a fault of its `sender` that makes its data stale.
+    pub(super) fn follow_late_message(&mut self, at: u64, fault: u64, sender: usize) {
+        self.dense.overlapped.insert(fault);
+        let steps = [DenseStep::Partition, DenseStep::Pause, DenseStep::Crash];
+        let next = self.draw_dense_step(at, &steps);
+        let stream = self.random.stream(SEQUENCE);
+        let next = next.filter(|_| stream.below(4) != 0);
+        let cue = match stream.below(if next.is_some() { 6 } else { 2 }) {
+            0 => ReleaseCue::Reactions(stream.range(1, MAX_CUES)),
+            1 => ReleaseCue::Connections(stream.range(1, MAX_CUES)),
+            2 | 3 => ReleaseCue::Failover(None),
+            _ => ReleaseCue::Recovery,
+        };
+        self.dense
+            .planned
+            .extend(next.map(|step| PlannedStrike::drawn(step, sender)));
+        self.dense.late_message = Some(LateMessage { fault, cue });
+    }
+
+    pub(super) fn check_late_message(&mut self, at: u64, has_reacted: bool) {
+        let Some(LateMessage { fault, cue }) = &mut self.dense.late_message else {
+            return;
+        };
+        let is_due = match cue {
+            ReleaseCue::Reactions(left) => {
+                *left = left.saturating_sub(has_reacted.into());
+                *left == 0
+            }
+            ReleaseCue::Connections(left) => *left == 0,
+            ReleaseCue::Failover(began_ns) => {
+                began_ns.is_some_and(|ns| self.acknowledgements.has_one_since(ns))
+            }
+            ReleaseCue::Recovery => false,
+        };
+        if is_due || !self.active.contains_key(fault) {
+            let fault = *fault;
+            self.dense.late_message = None;
+            self.end_fault(at, fault);
+        }
+    }
+
+    pub(super) fn release_late_message_after_recovery(&mut self, at: u64) {
+        if let Some(late) = self
+            .dense
+            .late_message
+            .take_if(|late| late.cue == ReleaseCue::Recovery)
+        {
+            self.end_fault(at, late.fault);
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Roles that move between nodes, such as that of a leader, and the node sets that follow them.
+
+use std::collections::BTreeMap;
+
+use chaosrun_vmm::trace::{CallEvent, CallKind};
+
+use super::FaultInjector;
+use super::plan_index::PlanIndex;
+use super::prepare::FaultResolver;
+use super::queue::ScheduledEvent;
+use crate::outcome::event::InjectedFault;
+use crate::plan::Plan;
+use crate::plan::fault::{LEADER, LiveSet, RoleEvidence};
+use crate::property::checker::ConsoleLine;
+use crate::property::observation::PublishedValue;
+use crate::property::pattern::ConsoleMatcher;
+
+/// The interval at which roles are inferred from traffic. Each time, an eighth of the counts is forgotten.
+const TICK_NS: u64 = 50_000_000;
+/// What one send adds to a count.
+const SEND: u64 = 64;
+const LEAST_SENDS: u64 = 3;
+
+#[derive(Debug, Clone)]
+enum RoleSignal {
+    Console(Box<ConsoleMatcher>),
+    Value { name: String, is: String },
+    Traffic,
+}
+
+#[derive(Debug, Clone)]
+struct TrackedRole {
+    name: String,
+    candidates: Vec<usize>,
+    signal: RoleSignal,
+    holder: Option<usize>,
+    /// The last holder of which the triggers know.
+    announced: Option<usize>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct RoleTable {
+    roles: Vec<TrackedRole>,
+    /// The recent sends of each node: on ports that no workload uses, and on all ports.
+    sends: BTreeMap<usize, [u64; 2]>,
+    /// Whether the plan itself has a role that is inferred.
+    pub needs_calls: bool,
+    /// The node that has fired the trigger whose faults are being injected.
+    pub triggered: Option<usize>,
+}
+
+impl RoleTable {
+    pub fn new(plan: &Plan, index: &PlanIndex<'_>) -> Self {
+        let role = |name: &str, candidates, signal| TrackedRole {
+            name: name.to_owned(),
+            candidates,
+            signal,
+            holder: None,
+            announced: None,
+        };
+        let mut roles = Vec::from_iter(plan.faults.roles.iter().filter_map(|(name, spec)| {
+            let signal = match &spec.evidence {
+                RoleEvidence::Console { pattern } => {
+                    RoleSignal::Console(ConsoleMatcher::new(pattern).ok()?.into())
+                }
+                RoleEvidence::Value { name, is } => RoleSignal::Value {
+                    name: name.clone(),
+                    is: is.clone(),
+                },
+                RoleEvidence::Traffic => RoleSignal::Traffic,
+            };
+            Some(role(name, index.node_set(&spec.on), signal))
+        }));
+        let needs_calls = roles
+            .iter()
+            .any(|role| matches!(role.signal, RoleSignal::Traffic));
+        // A dense timeline sees all calls anyway, so it infers the leader of any cluster.
+        let servers = index.node_set(index.system_nodes());
+        let is_fixed = plan
+            .nodes
+            .iter()
+            .flat_map(|node| &node.roles)
+            .any(|role| role == LEADER);
+        if roles.is_empty() && servers.len() > 2 && !is_fixed {
+            roles.push(role(LEADER, servers, RoleSignal::Traffic));
+        }
+        Self {
+            roles,
+            needs_calls,
+            ..Self::default()
+        }
+    }
+
+    pub fn holder(&self, role: &str) -> Option<usize> {
+        self.roles.iter().find(|it| it.name == role)?.holder
+    }
+
+    /// The nodes that have any role.
+    pub fn holders(&self) -> Vec<usize> {
+        self.roles.iter().filter_map(|role| role.holder).collect()
+    }
+
+    /// Whether a member of `set` counts now.
+    pub fn selects(&self, plan: &Plan, set: &str, node: usize) -> bool {
+        match plan.faults.live_sets.get(set) {
+            None => true,
+            Some(LiveSet::Holder(role)) => self.holder(role) == Some(node),
+            Some(LiveSet::Others(role)) => self.holder(role).is_some_and(|holder| holder != node),
+            Some(LiveSet::Triggered) => self.triggered == Some(node),
+        }
+    }
+
+    /// Takes away the roles of a node whose programs have stopped.
+    pub fn vacate(&mut self, node: usize) {
+        self.sends.remove(&node);
+        for role in self
+            .roles
+            .iter_mut()
+            .filter(|role| role.holder == Some(node))
+        {
+            (role.holder, role.announced) = (None, None);
+        }
+    }
+
+    pub fn count_call(&mut self, plan: &Plan, event: &CallEvent) {
+        if event.call.kind == CallKind::Send {
+            let mut servers = plan
+                .workloads()
+                .flat_map(|workload| workload.servers.first());
+            let is_to_client = servers.any(|server| Some(server.port) == event.call.port);
+            let [to_peers, all] = self.sends.entry(event.node).or_default();
+            *to_peers += SEND * u64::from(!is_to_client);
+            *all += SEND;
+        }
+    }
+
+    /// Gives each inferred role to the `available` node that clearly sends the most.
+    fn infer(&mut self, is_available: impl Fn(usize) -> bool) {
+        // Servers may reach each other on the clients' port.
+        let column = usize::from(self.sends.values().all(|[to_peers, _]| *to_peers < SEND));
+        for role in self
+            .roles
+            .iter_mut()
+            .filter(|role| matches!(role.signal, RoleSignal::Traffic))
+        {
+            let count = |node: &usize| {
+                (
+                    self.sends.get(node).map_or(0, |counts| counts[column]),
+                    *node,
+                )
+            };
+            let mut counts = Vec::from_iter(
+                role.candidates
+                    .iter()
+                    .filter(|node| is_available(**node))
+                    .map(count),
+            );
+            counts.sort_unstable();
+            if let [.., (second, _), (most, node)] = counts[..]
+                && most >= LEAST_SENDS * SEND
+                && most * 4 >= second * 5
+            {
+                role.holder = Some(node);
+            }
+        }
+        self.sends
+            .values_mut()
+            .flatten()
+            .for_each(|count| *count -= count.div_ceil(8));
+    }
+}
+
+impl FaultResolver<'_> {
+    /// The members of a node set that count now.
+    pub(super) fn members(&self, set: &str) -> Vec<usize> {
+        let mut nodes = self.index.node_set(set);
+        nodes.retain(|node| self.roles.selects(self.plan, set, *node));
+        nodes
+    }
+}
+
+impl FaultInjector<'_> {
+    /// Reports a console line. `at` is `None` before the scenario starts.
+    pub(crate) fn on_role_line(&mut self, at: Option<u64>, node: usize, line: &ConsoleLine<'_>) {
+        self.update_roles(at, node, |signal| match signal {
+            RoleSignal::Console(pattern) => pattern.matches(line).then_some(true),
+            _ => None,
+        });
+    }
+
+    /// Reports a published value. `at` is `None` before the scenario starts.
+    pub(crate) fn on_role_value(
+        &mut self,
+        at: Option<u64>,
+        node: usize,
+        key: &str,
+        value: &PublishedValue,
+    ) {
+        self.update_roles(at, node, |signal| match (signal, value) {
+            (RoleSignal::Value { name, .. }, _) if name != key => None,
+            (RoleSignal::Value { is, .. }, PublishedValue::Text(text)) => Some(is == text),
+            (RoleSignal::Value { is, .. }, PublishedValue::Number(number)) => {
+                Some(is.parse() == Ok(*number))
+            }
+            _ => None,
+        });
+    }
+
+    /// `has_role` says whether `node` has a role, or returns `None` if that is no news about it.
+    fn update_roles(
+        &mut self,
+        at: Option<u64>,
+        node: usize,
+        has_role: impl Fn(&RoleSignal) -> Option<bool>,
+    ) {
+        for role in self
+            .roles
+            .roles
+            .iter_mut()
+            .filter(|role| role.candidates.contains(&node))
+        {
+            match has_role(&role.signal) {
+                Some(true) => role.holder = Some(node),
+                Some(false) if role.holder == Some(node) => {
+                    (role.holder, role.announced) = (None, None)
+                }
+                _ => {}
+            }
+        }
+        at.into_iter().for_each(|at| self.announce_roles(at));
+    }
+
+    fn announce_roles(&mut self, at: u64) {
+        for index in 0..self.roles.roles.len() {
+            let role = &mut self.roles.roles[index];
+            if let Some(node) = role
+                .holder
+                .filter(|node| role.announced.replace(*node) != Some(*node))
+            {
+                let name = role.name.clone();
+                self.on_role_taken(at, &name, node);
+            }
+        }
+    }
+
+    pub(super) fn schedule_role_tick(&mut self, at: u64) {
+        self.queue.remove_first(ScheduledEvent::RoleTick);
+        self.queue.add(at, ScheduledEvent::RoleTick);
+    }
+
+    pub(super) fn on_role_tick(&mut self, at: u64) {
+        if self.watches_calls() {
+            self.queue.add(at + TICK_NS, ScheduledEvent::RoleTick);
+            let (nodes, budget) = (&self.control.nodes, &self.budget);
+            self.roles
+                .infer(|node| nodes.is_serving(node) && !budget.is_impaired(node));
+        }
+        self.announce_roles(at);
+    }
+
+    /// Adds the role of a fault's subject to its event, for reports and for the minimizer.
+    pub(super) fn note_role(&self, fault: &mut InjectedFault) {
+        let is_holder = |role: &&TrackedRole| {
+            role.holder
+                .is_some_and(|node| fault.subject() == Some(&self.plan.nodes[node].name))
+        };
+        if let Some(role) = self
+            .roles
+            .roles
+            .iter()
+            .find(is_holder)
+            .filter(|_| fault.action_name().is_none())
+        {
+            fault
+                .details
+                .named
+                .insert("role".to_owned(), role.name.clone().into());
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The clients' operations over time, and their longest outage.
+
+use std::collections::BTreeMap;
+
+use crate::outcome::RunEventKind;
+use crate::outcome::traffic::ClientTraffic;
+use crate::plan::Plan;
+use crate::property::observation::{HistoryStep, HistoryStepKind};
+
+const LEAST_INTERVAL_NS: u64 = 200_000_000;
+/// A scenario's own duration gets at most this many intervals, and a run four times as many.
+const INTERVALS: u64 = 500;
+/// Guests can invent any number of clients.
+const MAX_PENDING: usize = 4_096;
+
+/// Times are nanoseconds of virtual time since power-on.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TrafficMonitor {
+    /// The start of each pending operation and whether it is a write, by node and client.
+    pending: BTreeMap<(usize, u64), (u64, bool)>,
+    first_client: Option<usize>,
+    traffic: ClientTraffic,
+    has_majority: bool,
+    /// The first attempt to write since one succeeded, while there is a healthy majority.
+    waiting_since_ns: Option<u64>,
+    pub longest_outage_ns: u64,
+}
+
+impl TrafficMonitor {
+    pub fn new(plan: &Plan) -> Self {
+        let mut monitor = Self::default();
+        monitor.traffic.interval_ns = LEAST_INTERVAL_NS.max(plan.run.duration_ns / INTERVALS);
+        monitor
+    }
+
+    pub fn on_history_step(&mut self, time_ns: u64, node: usize, step: &HistoryStep) {
+        self.first_client.get_or_insert(node);
+        let begun = self.pending.remove(&(node, step.process));
+        if step.step == HistoryStepKind::Invoke {
+            if self.pending.len() < MAX_PENDING {
+                self.pending
+                    .insert((node, step.process), (time_ns, step.is_write()));
+            }
+            if self.has_majority && step.is_write() {
+                self.waiting_since_ns.get_or_insert(time_ns);
+            }
+            return;
+        }
+        let Some((begun_ns, is_write)) = begun else {
+            return;
+        };
+        if step.step == HistoryStepKind::Ok && is_write {
+            self.end_outage(time_ns);
+        }
+        let (number, intervals) = (
+            time_ns / self.traffic.interval_ns,
+            &mut self.traffic.intervals,
+        );
+        if number < 4 * INTERVALS {
+            intervals.resize(intervals.len().max(number as usize + 1), Default::default());
+            let interval = &mut intervals[number as usize];
+            if step.step == HistoryStepKind::Ok {
+                interval.ok += 1;
+                interval.latency_ns = interval.latency_ns.max(time_ns - begun_ns);
+            } else {
+                interval.errors += 1;
+            }
+        }
+    }
+
+    pub fn set_majority(&mut self, time_ns: u64, has_majority: bool) {
+        self.has_majority = has_majority;
+        if !has_majority {
+            self.end_outage(time_ns);
+        }
+    }
+
+    fn end_outage(&mut self, time_ns: u64) {
+        let outage_ns = self
+            .waiting_since_ns
+            .take()
+            .map_or(0, |since_ns| time_ns.saturating_sub(since_ns));
+        self.longest_outage_ns = self.longest_outage_ns.max(outage_ns);
+    }
+
+    /// The event for the plots, if any operation has ended.
+    pub fn to_event(&self, plan: &Plan) -> Option<RunEventKind> {
+        let client = plan.nodes[self.first_client?].name.clone();
+        let traffic = self.traffic.clone();
+        (!traffic.intervals.is_empty()).then_some(RunEventKind::Traffic { client, traffic })
+    }
+}
