@@ -66,9 +66,15 @@ fn a_dense_seed_repeats_scheduled_faults_at_calls_and_after_writes_with_less_loa
     assert_eq!(total(&plain, "judged"), 2);
     assert!(total(&dense, "judged") >= 10, "{:#}", dense["exercised"]);
     assert!(invoked(&dense) * 3 < invoked(&plain) * 2);
+    let mut last_duration = None;
     for (at_ns, fault) in faults {
         assert_eq!(fault["affected_nodes"][0], "db", "{fault}");
-        assert_eq!(fault["details"]["call"]["program"], "store", "{fault}");
+        // Only the outages that repeat one near a timeout wait for no call.
+        let duration = fault["max_duration_ns"].as_u64();
+        if duration.is_none() || duration != last_duration {
+            assert_eq!(fault["details"]["call"]["program"], "store", "{fault}");
+        }
+        last_duration = duration;
         let earliest_ns = match fault["name"].as_str().unwrap() {
             "pause" | "call-hold" => 1_000_000_000,
             "process-kill" => 3_000_000_000,
