@@ -30,6 +30,7 @@ PROGRAMS = {
     | {f"/usr/lib/podman/{name}": name for name in ["netavark", "aardvark-dns"]},
     "fresh_boots::puzzles": {"go": "golang-go"},
     "templates_of_adapters": {"go": "golang-go"},
+    "runs/promises::": {"go": "golang-go"},
     "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
     "hashicorp_raft": HASHICORP_RAFT,
     "published_bugs_notice": HASHICORP_RAFT,

@@ -34,6 +34,7 @@ mod node_setup;
 mod operators;
 mod output_dir;
 mod persistent_root;
+mod promises;
 mod recordings;
 mod sandbox;
 mod sdk_helpers;

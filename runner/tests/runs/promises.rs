@@ -1,0 +1,86 @@
+//! A default search with `tolerates` finds the bugs that are planted in a replicated store, and no others.
+
+use std::fs;
+
+use crate::runs::exploring::chaosrun;
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
+
+/// Searches one variant of the store. Returns the names of the properties that failed.
+fn search(variant: &str, rounds: &str, code: Option<i32>) -> Vec<String> {
+    let project = Project::new(&format!(
+        r#"scenario t schema=1 {{ include "replica.kdl" variant="{variant}"; explore minimize=#false }}"#
+    ));
+    for (name, text) in [
+        ("replica.kdl", include_str!("promises/replica.kdl")),
+        ("replica.go", include_str!("promises/replica.go")),
+    ] {
+        fs::write(project.path(name), text).unwrap();
+    }
+    let mut command = chaosrun(&project, &["explore", "test.kdl", "--out", "out"]);
+    command.args(["--rounds", rounds, "--stop-after", "1"]);
+    let result = project.execute(&mut command);
+    let report = result.exits(code).report();
+    let properties = report["properties"].as_array().unwrap().iter();
+    properties
+        .filter(|property| property["verdict"] == "fail")
+        .map(|property| property["name"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+fn assert_found(variant: &str, properties: &[&str]) {
+    let failed = search(variant, "40", PROPERTY_FAILED);
+    assert!(
+        failed.iter().any(|name| properties.contains(&&**name)),
+        "{failed:?}"
+    );
+}
+
+const LOST_DATA: [&str; 2] = ["history: register", "replicas-agree: register"];
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_sound_store_passes() {
+    assert!(search("sound", "6", PASSED).is_empty());
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn an_outage_with_a_healthy_majority_is_found() {
+    assert_found("outage", &["available: register"]);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_a_graceful_stop_loses_is_found() {
+    assert_found("shutdown", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn writes_that_stay_slow_are_found() {
+    assert_found("slow", &["throughput-returns: register"]);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_an_upgrade_changes_is_found() {
+    assert_found("upgrade", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_a_partial_partition_loses_is_found() {
+    assert_found("partial", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_a_row_of_near_timeouts_loses_is_found() {
+    assert_found("timeout", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_a_member_far_behind_loses_is_found() {
+    assert_found("snapshot", &LOST_DATA);
+}
