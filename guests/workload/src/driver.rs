@@ -93,7 +93,7 @@ impl WorkloadProgress {
                 .is_none_or(AvailabilityWatch::is_fast_again)
     }
 
-    /// Whether the next attempt at a server probes an outage. The host is told of those.
+    /// Returns whether the next attempt at a server probes an outage, and if so reports it to the host.
     fn begin_probe(&self, target: &ConnectTarget) -> bool {
         let is_due = self
             .availability
