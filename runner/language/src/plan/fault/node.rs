@@ -114,6 +114,8 @@ pub enum NodeAction {
         guest: Option<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grace_ns: Option<u64>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        new_address: bool,
     },
     /// Freezes nodes.
     Pause { target: FaultTarget },
@@ -150,6 +152,7 @@ impl NodeAction {
                 new_address: lower.new_address(block),
             },
             NodeKind::Restart => Self::Restart {
+                new_address: lower.new_address(block),
                 grace_ns: {
                     lower.require_for_keys(ModelRule::Tolerances, block, &["grace"]);
                     block.amount("grace")

@@ -57,7 +57,9 @@ pub(super) fn promised_outage_ns(body: &ScenarioBlock) -> Option<u64> {
 fn promised_kinds(tolerates: &ScenarioBlock, sizes: &FaultSizes) -> Vec<FaultKind> {
     let is_promised = |kind: &FaultKind| match kind {
         FaultKind::Node(NodeKind::PowerLoss) => tolerates.bool("power-loss"),
-        FaultKind::Node(NodeKind::Kill) => sizes.replaces_disks || tolerates.bool("new-addresses"),
+        FaultKind::Node(NodeKind::Kill) => sizes.replaces_disks,
+        // A kill would also lose what the node has not synced, which it may not have promised to survive.
+        FaultKind::Node(NodeKind::Restart) => tolerates.bool("new-addresses"),
         FaultKind::Clock(ClockKind::ClockDrift) => sizes.drift_ppb > 0,
         FaultKind::Clock(ClockKind::ClockSkew) => sizes.skew_ns > 0,
         FaultKind::Disk(
@@ -241,15 +243,15 @@ impl Lowerer<'_> {
         ))
     }
 
-    pub(in crate::plan) fn new_address(&mut self, kill: &ScenarioBlock) -> bool {
+    pub(in crate::plan) fn new_address(&mut self, fault: &ScenarioBlock) -> bool {
         if !self.moves_addresses {
             self.reject_keys(
-                kill,
+                fault,
                 &["new-address"],
                 "needs `new-addresses` in `tolerates`",
             );
         }
-        kill.bool("new-address")
+        fault.bool("new-address")
     }
 
     /// Checks that a `join` can start one of the nodes of `set`.

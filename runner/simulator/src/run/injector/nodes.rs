@@ -67,6 +67,7 @@ pub(super) struct NodeFaultState {
     pub reboot: Option<CleanReboot>,
     /// How often it has changed its addresses.
     pub moves: u64,
+    pub moves_at_next_boot: bool,
 }
 
 /// An active skew of a node's real-time clock.

@@ -1,7 +1,14 @@
 //! The vocabulary of node faults, which affect a whole machine.
 
 use super::{COMMON, LAGGING, LASTING, TARGET, ValueType, key};
-use crate::scenario::vocab::{NameKind, SectionDef};
+use crate::scenario::vocab::{KeyDef, NameKind, SectionDef};
+
+const NEW_ADDRESS: KeyDef = key(
+    "new-address",
+    ValueType::Bool,
+    "Whether they come back with other IP addresses. It needs `new-addresses` in `tolerates`.",
+)
+.default("false");
 
 fault!(
     KILL,
@@ -24,12 +31,7 @@ fault!(
                 "Whether their disks are replaced with ones as at the first start."
             )
             .default("false"),
-            key(
-                "new-address",
-                ValueType::Bool,
-                "Whether they come back with other IP addresses. It needs `new-addresses` in `tolerates`."
-            )
-            .default("false"),
+            NEW_ADDRESS,
         ],
         COMMON
     ]
@@ -56,6 +58,7 @@ fault!(
                 "Makes it a clean reboot: the programs get their stop signal and this long to exit, and the \
                  disks are synced."
             ),
+            NEW_ADDRESS,
         ],
         COMMON
     ]

@@ -40,6 +40,7 @@ pub(in crate::run::injector) enum NodeEffect {
         node: usize,
         guest: Option<String>,
         grace_ns: Option<u64>,
+        new_address: bool,
     },
     Join {
         node: usize,
@@ -68,17 +69,12 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
     let target = draw.target.clone();
     let restart_after = Some(draw.duration);
     Some(match kind {
-        NodeKind::Kill => {
-            let may_move = draw.sizes.is_some() && draw.moves_addresses;
-            let may_replace = draw.sizes.is_some_and(|sizes| sizes.replaces_disks);
-            let new_disks = may_replace && (!may_move || draw.stream.below(2) == 0);
-            NodeAction::Kill {
-                target,
-                restart_after,
-                new_disks,
-                new_address: may_move && !new_disks,
-            }
-        }
+        NodeKind::Kill => NodeAction::Kill {
+            target,
+            restart_after,
+            new_disks: draw.sizes.is_some_and(|sizes| sizes.replaces_disks),
+            new_address: false,
+        },
         NodeKind::Restart => {
             let guest = draw
                 .sizes
@@ -94,10 +90,12 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
                         &upgrade.new
                     }
                 });
+            let new_address = draw.sizes.is_some() && draw.moves_addresses && guest.is_none();
             NodeAction::Restart {
                 target,
                 guest: guest.cloned(),
-                grace_ns: guest.map(|_| draw.grace_ns),
+                grace_ns: (guest.is_some() || new_address).then_some(draw.grace_ns),
+                new_address,
             }
         }
         NodeKind::Pause => NodeAction::Pause { target },
@@ -167,7 +165,10 @@ fn details(action: &NodeAction) -> Vec<FaultDetail> {
         }
         NodeAction::Throttle { to, .. } => vec![("to", ratio(*to).into())],
         NodeAction::Restart {
-            guest, grace_ns, ..
+            guest,
+            grace_ns,
+            new_address,
+            ..
         } => {
             let grace = grace_ns.map(|ns| ("grace", duration(ns).into()));
             guest
@@ -175,6 +176,7 @@ fn details(action: &NodeAction) -> Vec<FaultDetail> {
                 .map(|guest| ("guest", guest.into()))
                 .into_iter()
                 .chain(grace)
+                .chain(new_address.then(|| ("new_address", true.into())))
                 .collect()
         }
         NodeAction::Kill {
@@ -282,9 +284,13 @@ impl FaultResolver<'_> {
                 }
             }
             NodeAction::Restart {
-                guest, grace_ns, ..
+                guest,
+                grace_ns,
+                new_address,
+                ..
             } => NodeEffect::Reset {
                 node,
+                new_address: *new_address,
                 grace_ns: *grace_ns,
                 guest: guest.clone(),
             },
@@ -336,17 +342,16 @@ impl FaultInjector<'_> {
                 node,
                 guest,
                 grace_ns,
+                new_address,
             } => {
+                let status = self.control.nodes.get_mut(node);
+                status.moves_at_next_boot |= new_address;
                 if guest.is_some() {
-                    self.control.nodes.get_mut(node).guest = guest;
+                    status.guest = guest;
                 }
+                let can_stop = status.accepts_requests && self.control.nodes.is_up(node);
                 match grace_ns {
-                    Some(grace_ns)
-                        if self.control.nodes.is_up(node)
-                            && self.control.nodes.get_mut(node).accepts_requests =>
-                    {
-                        self.begin_clean_reboot(at, node, grace_ns)
-                    }
+                    Some(grace_ns) if can_stop => self.begin_clean_reboot(at, node, grace_ns),
                     _ => self.reset_node(node),
                 }
                 None
@@ -385,6 +390,9 @@ impl FaultInjector<'_> {
     /// Starts a new boot of a node. Active faults continue to apply to it.
     pub(in crate::run::injector) fn start_node(&mut self, node: usize) {
         self.on_node_down(node);
+        if std::mem::take(&mut self.control.nodes.get_mut(node).moves_at_next_boot) {
+            self.control.move_addresses(node);
+        }
         let status = self.control.nodes.get_mut(node);
         status.down = false;
         status.ended = false;

@@ -55,6 +55,19 @@ fn only_promised_faults_are_drawn() {
 }
 
 #[test]
+fn a_new_address_loses_no_unsynced_data() {
+    let faults = drawn("power-loss=#false new-addresses=#true");
+    let moves = Vec::from_iter(faults.iter().filter(|fault| fault.contains("new-address")));
+    assert!(!moves.is_empty());
+    for fault in moves {
+        assert!(
+            fault.starts_with("restart") && fault.contains("grace="),
+            "{fault}"
+        );
+    }
+}
+
+#[test]
 fn promised_drifts_do_not_add_up() {
     let plan = plan_beside(r#"tolerates clock-drift="30%""#, "vary");
     let commands = (1..20).flat_map(|seed| commands(&play(&plan, seed)));
