@@ -12,6 +12,8 @@ const LEAST_INTERVAL_NS: u64 = 200_000_000;
 const INTERVALS: u64 = 500;
 /// Guests can invent any number of clients.
 const MAX_PENDING: usize = 4_096;
+/// If no client tries to write for this long, nothing shows that an outage goes on.
+const IDLE_NS: u64 = 1_000_000_000;
 
 /// Times are nanoseconds of virtual time since power-on.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +25,8 @@ pub(crate) struct TrafficMonitor {
     has_majority: bool,
     /// The first attempt to write since one succeeded, while there is a healthy majority.
     waiting_since_ns: Option<u64>,
+    /// When the last attempt to write ended.
+    last_attempt_ns: u64,
     pub longest_outage_ns: u64,
 }
 
@@ -35,6 +39,7 @@ impl TrafficMonitor {
 
     pub fn on_history_step(&mut self, time_ns: u64, node: usize, step: &HistoryStep) {
         self.first_client.get_or_insert(node);
+        self.end_idle_outage(time_ns);
         let begun = self.pending.remove(&(node, step.process));
         if step.step == HistoryStepKind::Invoke {
             if self.pending.len() < MAX_PENDING {
@@ -49,6 +54,9 @@ impl TrafficMonitor {
         let Some((begun_ns, is_write)) = begun else {
             return;
         };
+        if is_write {
+            self.last_attempt_ns = time_ns;
+        }
         if step.step == HistoryStepKind::Ok && is_write {
             self.end_outage(time_ns);
         }
@@ -68,10 +76,19 @@ impl TrafficMonitor {
         }
     }
 
+    /// Reports a change of health. As for the property `available`, an outage starts again at each.
     pub fn set_majority(&mut self, time_ns: u64, has_majority: bool) {
         self.has_majority = has_majority;
-        if !has_majority {
-            self.end_outage(time_ns);
+        self.end_idle_outage(time_ns);
+        self.end_outage(time_ns);
+    }
+
+    fn end_idle_outage(&mut self, time_ns: u64) {
+        if self.waiting_since_ns.is_some()
+            && time_ns.saturating_sub(self.last_attempt_ns) > IDLE_NS
+            && !self.pending.values().any(|(_, is_write)| *is_write)
+        {
+            self.end_outage(self.last_attempt_ns);
         }
     }
 
@@ -88,5 +105,43 @@ impl TrafficMonitor {
         let client = plan.nodes[self.first_client?].name.clone();
         let traffic = self.traffic.clone();
         (!traffic.intervals.is_empty()).then_some(RunEventKind::Traffic { client, traffic })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::property::json::ExactJson;
+
+    /// The longest outage in milliseconds, if one client takes these steps of writes at these times.
+    fn longest_outage(steps: &[(u64, HistoryStepKind)]) -> u64 {
+        let mut monitor = TrafficMonitor::default();
+        monitor.traffic.interval_ns = LEAST_INTERVAL_NS;
+        monitor.set_majority(0, true);
+        for &(millis, step) in steps {
+            let step = HistoryStep {
+                history: "h".to_owned(),
+                process: 0,
+                step,
+                f: "write".to_owned(),
+                key: None,
+                value: ExactJson::Null,
+            };
+            monitor.on_history_step(millis * 1_000_000, 0, &step);
+        }
+        monitor.longest_outage_ns / 1_000_000
+    }
+
+    #[test]
+    fn an_outage_lasts_only_while_clients_try_to_write() {
+        use HistoryStepKind::{Fail, Invoke, Ok};
+        assert_eq!(
+            longest_outage(&[(0, Invoke), (3_000, Fail), (3_500, Invoke), (4_000, Ok)]),
+            4_000
+        );
+        assert_eq!(
+            longest_outage(&[(0, Invoke), (3_000, Fail), (9_000, Invoke), (9_100, Ok)]),
+            3_000
+        );
     }
 }
