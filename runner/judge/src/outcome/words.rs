@@ -39,6 +39,17 @@ pub(super) fn rough_duration(ns: u64) -> String {
     human_duration(ns.saturating_add(unit / 2) / unit * unit)
 }
 
+/// Turns a drift such as `-250000000ppb` into `-25%`.
+fn percent_of_ppb(text: &str) -> Option<String> {
+    let ppb: i64 = text.strip_suffix("ppb")?.parse().ok()?;
+    let (sign, ppm) = (if ppb < 0 { "-" } else { "" }, ppb.unsigned_abs() / 1_000);
+    let digits = format!("{}.{:04}", ppm / 10_000, ppm % 10_000);
+    Some(format!(
+        "{sign}{}%",
+        digits.trim_end_matches('0').trim_end_matches('.')
+    ))
+}
+
 /// Formats a value without JSON's punctuation, and durations and their ranges in rounded units.
 pub(crate) fn plain_value(value: &Value) -> String {
     let duration = |part: &str| {
@@ -47,6 +58,7 @@ pub(crate) fn plain_value(value: &Value) -> String {
         Some(format!("{sign}{}", rough_duration(ns.unsigned_abs())))
     };
     match value {
+        Value::String(text) if let Some(percent) = percent_of_ppb(text) => percent,
         Value::String(text) => match text.split("..").map(duration).collect::<Option<Vec<_>>>() {
             Some(mut ends) => {
                 ends.dedup();
@@ -306,5 +318,16 @@ mod tests {
             plain_value(&value),
             "a b 212 ms to 1.5 s, c n1 | n2 5, e ../x"
         );
+    }
+
+    #[test]
+    fn a_drift_is_in_percent() {
+        for (drift, words) in [
+            ("-900000000ppb", "-90%"),
+            ("50000ppb", "0.005%"),
+            ("ppb", "ppb"),
+        ] {
+            assert_eq!(plain_value(&drift.into()), words);
+        }
     }
 }
