@@ -166,14 +166,18 @@ impl<'a> ExerciseAudit<'a> {
         });
     }
 
+    fn has_search_faults(&self) -> bool {
+        let sources = self.account.faults.keys().map(String::as_str);
+        self.account
+            .faults_of(sources.filter(|name| is_search_source(name)))
+            .effective
+            > 0
+    }
+
     /// The weight of a block without effect. A search's own faults stand in for the blocks that `repeat`.
     fn weight_of_block(&self, repeats: bool) -> ShortfallWeight {
-        let sources = self.account.faults.keys().map(String::as_str);
-        let substitutes = self
-            .account
-            .faults_of(sources.filter(|name| is_search_source(name)));
         // A scenario that fixes single decisions has chosen which of its faults happen.
-        match repeats && substitutes.effective > 0 || !self.plan.run.decisions.is_empty() {
+        match repeats && self.has_search_faults() || !self.plan.run.decisions.is_empty() {
             true => ShortfallWeight::Remark,
             false => ShortfallWeight::Gap,
         }
@@ -238,6 +242,10 @@ impl<'a> ExerciseAudit<'a> {
             .all(|kind| kind.family() == Family::Action)
         {
             // Each action is judged by itself.
+            return;
+        }
+        if draws == 0 && counts.effective == 0 && self.has_search_faults() {
+            // A dense timeline draws the block's kinds of faults under its own name.
             return;
         }
         if counts.effective == 0 {
