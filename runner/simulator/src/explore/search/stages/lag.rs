@@ -16,17 +16,11 @@ use crate::plan::model::SearchTechnique;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The times for which the roots of one chain have kept their server away. The next chain has other seeds.
-const LAGS_NS: [u64; 5] = [
-    SECOND_NS,
-    2 * SECOND_NS,
-    4 * SECOND_NS,
-    8 * SECOND_NS,
-    12 * SECOND_NS,
-];
+const LAGS_NS: [u64; 3] = [2 * SECOND_NS, 5 * SECOND_NS, 12 * SECOND_NS];
 /// A timeline has faults for this long, after as much time as TCP may need to resume.
 const FAULTS_NS: u64 = 4 * SECOND_NS;
-/// The timelines between two new roots.
-const FORKS_PER_ROOT: u64 = 2;
+/// The timelines that follow a new root, for each step of its chain. Longer lags cost more to reach.
+const FORKS_PER_STEP: u64 = 2;
 const MAX_ROOTS: usize = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +84,7 @@ impl Search {
             return None;
         }
         (lag.is_growing, lag.has_failed) = (false, usable_end_ns.is_none());
-        lag.forks_left = FORKS_PER_ROOT;
+        lag.forks_left = FORKS_PER_STEP * (u64::from(self.tree.get(branch.from).depth) + 1);
         let node = self
             .tree
             .add(branch.from, branch.tape.clone(), usable_end_ns?);
@@ -109,15 +103,18 @@ impl Search {
 pub(super) struct LagStage;
 
 impl LagStage {
+    /// The newest root, if its server can stay away for longer.
+    fn unfinished_chain(search: &Search) -> Option<TreeNodeId> {
+        let lag = &search.portfolio.lag;
+        let last = lag.roots.last()?.node;
+        let is_unfinished = (search.tree.get(last).depth as usize) < LAGS_NS.len();
+        (is_unfinished && !lag.has_failed).then_some(last)
+    }
+
     /// Plans the branch that keeps a server away until the next root.
     fn grow(search: &mut Search, mut branch: PlannedBranch, draws: &mut Stream) -> PlannedBranch {
-        let lag = &mut search.portfolio.lag;
-        lag.is_growing = true;
-        let last = lag.roots.last().map(|root| root.node);
-        let goes_on = |node: &TreeNodeId| {
-            !lag.has_failed && (search.tree.get(*node).depth as usize) < LAGS_NS.len()
-        };
-        branch.from = last.filter(goes_on).unwrap_or(ROOT);
+        search.portfolio.lag.is_growing = true;
+        branch.from = Self::unfinished_chain(search).unwrap_or(ROOT);
         let parent = search.tree.get(branch.from);
         branch.tape = parent.tape.clone();
         if branch.from == ROOT {
@@ -138,15 +135,22 @@ impl LagStage {
 impl SearchStage for LagStage {
     fn is_ready(&self, search: &Search) -> bool {
         let lag = &search.portfolio.lag;
+        // More timelines from the known roots would use up the share that the next one needs.
+        let awaits_root = lag.is_growing && (lag.roots.is_empty() || lag.forks_left == 0);
         // With a coarser grid, a root could lie beyond the end of its faults.
-        search.settings.grid_ns <= SECOND_NS && !(lag.is_growing && lag.roots.is_empty())
+        search.settings.grid_ns <= SECOND_NS && !awaits_root
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
         let mut branch = search.whole_run(SearchTechnique::Lag.name());
-        let lag = &mut search.portfolio.lag;
-        let should_grow = !lag.is_growing && lag.forks_left == 0;
-        let Some(from) = (!should_grow).then(|| lag.draw(draws)).flatten() else {
+        let lag = &search.portfolio.lag;
+        // The next root takes a round to arrive, so it is planned before this one's timelines.
+        let should_grow =
+            !lag.is_growing && (lag.forks_left == 0 || Self::unfinished_chain(search).is_some());
+        let Some(from) = (!should_grow)
+            .then(|| search.portfolio.lag.draw(draws))
+            .flatten()
+        else {
             return Self::grow(search, branch, draws).into();
         };
         let (root, settings) = (search.tree.get(from), &search.settings);
