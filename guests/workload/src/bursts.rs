@@ -11,6 +11,8 @@ use crate::config::WorkloadConfig;
 
 /// The operations of each worker in a burst.
 const BURST_OPERATIONS: u32 = 2;
+/// A worker whose operation has taken this long at a failover may be stuck at the old leader.
+const STUCK_AFTER: Duration = Duration::from_millis(100);
 /// The mean time between the operations of all resting workers, which notice when a cluster serves again.
 pub const RESTING_INTERVAL: Duration = Duration::from_millis(125);
 
@@ -28,6 +30,10 @@ pub enum BurstCause {
 struct WorkerBurst {
     operations_left: u32,
     reads_back: bool,
+    /// When its pending operation began.
+    busy_since: Option<Instant>,
+    /// Whether it was stuck at a failover, so that it could not read back in time.
+    has_missed_failover: bool,
 }
 
 /// Workers run at the mix's rate until the first burst, and again after [`Self::end`].
@@ -35,6 +41,7 @@ pub struct BurstPacer {
     config: &'static WorkloadConfig,
     is_active: Cell<bool>,
     is_surging: Cell<bool>,
+    is_over: Cell<bool>,
     workers: RefCell<Vec<WorkerBurst>>,
     /// When the fault began, until a later write has succeeded.
     outage: Cell<Option<Instant>>,
@@ -49,6 +56,7 @@ impl BurstPacer {
             config,
             is_active: Cell::new(false),
             is_surging: Cell::new(false),
+            is_over: Cell::new(false),
             workers: RefCell::new(vec![WorkerBurst::default(); config.concurrency]),
             outage: Cell::new(None),
             recovery: Cell::new(None),
@@ -73,6 +81,10 @@ impl BurstPacer {
                 burst.operations_left = BURST_OPERATIONS;
             }
             burst.reads_back = is_first_at_server && cause != BurstCause::Fault;
+            burst.has_missed_failover = cause == BurstCause::Failover
+                && burst
+                    .busy_since
+                    .is_some_and(|since| since.elapsed() >= STUCK_AFTER);
         }
         self.changed.notify_waiters();
     }
@@ -89,8 +101,10 @@ impl BurstPacer {
     }
 
     pub fn end(&self) {
+        self.is_over.set(true);
         self.is_surging.set(false);
         self.is_active.set(false);
+        self.outage.set(None);
         self.recovery.set(None);
         self.changed.notify_waiters();
     }
@@ -105,9 +119,26 @@ impl BurstPacer {
         }
     }
 
-    /// Whether the next fault waits for a write, so that other operations would only delay it.
-    pub fn awaits_write(&self) -> bool {
+    /// Whether the timeline waits for a write, so that other operations would only delay it. During a fault,
+    /// the workers that stay with a server keep to their mix.
+    pub fn awaits_write(&self, worker: usize) -> bool {
         self.recovery.get().is_some()
+            || self.outage.get().is_some() && worker >= self.config.servers.len()
+    }
+
+    pub fn set_busy(&self, worker: usize, is_busy: bool) {
+        self.workers.borrow_mut()[worker].busy_since = is_busy.then(Instant::now);
+    }
+
+    /// Waits for a failover at which the worker is stuck. Returns `false` once no further one can come.
+    pub async fn await_missed_failover(&self, worker: usize) -> bool {
+        while !self.is_over.get() {
+            if std::mem::take(&mut self.workers.borrow_mut()[worker].has_missed_failover) {
+                return true;
+            }
+            self.changed.notified().await;
+        }
+        false
     }
 
     /// Whether the worker's next operation reads back an earlier write.
@@ -143,21 +174,44 @@ impl BurstPacer {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
     use crate::config::ServerAddress;
 
-    #[test]
-    fn a_fault_leaves_workers_in_reserve_and_the_first_later_write_is_read_back() {
+    fn pacer() -> BurstPacer {
         let server = |node: &str| ServerAddress {
             node: node.to_owned(),
             host: String::new(),
             port: 1,
         };
-        let pacer = BurstPacer::new(Box::leak(Box::new(WorkloadConfig {
+        BurstPacer::new(Box::leak(Box::new(WorkloadConfig {
             servers: vec![server("a"), server("b")],
             concurrency: 3,
             ..WorkloadConfig::default()
-        })));
+        })))
+    }
+
+    #[test]
+    fn only_a_worker_that_is_stuck_misses_a_failover() {
+        let pacer = pacer();
+        let missed = || [0, 1].map(|worker| pacer.await_missed_failover(worker).now_or_never());
+        pacer.begin(BurstCause::Fault);
+        assert_eq!(
+            [0, 2].map(|worker| pacer.awaits_write(worker)),
+            [false, true]
+        );
+        pacer.workers.borrow_mut()[0].busy_since = Some(Instant::now() - STUCK_AFTER);
+        assert_eq!(missed(), [None; 2]);
+        pacer.on_write(Instant::now());
+        assert_eq!((missed(), missed()), ([Some(true), None], [None; 2]));
+        pacer.end();
+        assert_eq!(missed(), [Some(false); 2]);
+    }
+
+    #[test]
+    fn a_fault_leaves_workers_in_reserve_and_the_first_later_write_is_read_back() {
+        let pacer = pacer();
         let busy = || [0, 1, 2].map(|worker| pacer.count_operation(worker));
         let reading = || [0, 1, 2].map(|worker| pacer.take_read_back(worker));
         let earlier = Instant::now() - Duration::from_millis(1);
@@ -172,8 +226,8 @@ mod tests {
         pacer.begin(BurstCause::Healed);
         assert_eq!(busy(), [true; 3]);
         pacer.on_write(earlier);
-        assert!(pacer.awaits_write());
+        assert!(pacer.awaits_write(0));
         pacer.on_write(Instant::now());
-        assert!(!pacer.awaits_write());
+        assert!(!pacer.awaits_write(0));
     }
 }

@@ -14,17 +14,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::actions::ActionRunner;
 use crate::availability::{AvailabilityWatch, OUTAGE_START};
-use crate::bursts::BurstPacer;
+use crate::bursts::{BurstCause, BurstPacer};
 use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::final_reads;
 use crate::generator::{OpGenerator, WorkerMemory};
 use crate::mix::OperationMix;
 use crate::operation::{Call, WorkloadOp};
+use crate::recoveries::RecoveryCount;
 use crate::server_check::{self, ServerCheck};
 use crate::session::{ClientSession, STARTUP_ALLOWANCE};
 use crate::shared_writes::{self, SharedWrites};
 use crate::signals::{HostSignal, SignalSocket};
+use crate::witness;
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(200);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -58,6 +60,7 @@ pub struct WorkloadProgress {
     reported: RefCell<Value>,
     logged: RefCell<BTreeSet<String>>,
     availability: Option<AvailabilityWatch>,
+    recoveries: RefCell<RecoveryCount>,
 }
 
 impl WorkloadProgress {
@@ -75,6 +78,7 @@ impl WorkloadProgress {
             problems: RefCell::default(),
             reported: RefCell::default(),
             logged: RefCell::default(),
+            recoveries: RefCell::default(),
             availability: config.checks_availability.then(AvailabilityWatch::new),
         }
     }
@@ -163,7 +167,8 @@ impl WorkloadProgress {
         let server = target.server_index % self.config.servers.len();
         match result {
             Ok(Some(true)) => self.shared_writes.borrow_mut().on_write(server),
-            Ok(_) => {}
+            Ok(Some(false)) => self.on_read(server),
+            Ok(None) => {}
             Err(_) => self.shared_writes.borrow_mut().on_error(server),
         }
         if result
@@ -171,6 +176,20 @@ impl WorkloadProgress {
             .map_or_else(ClientError::is_from_replica, Option::is_some)
         {
             self.mark_reached(target);
+        }
+    }
+
+    fn on_read(&self, server: usize) {
+        if self.recoveries.borrow_mut().on_read(server) {
+            self.report();
+        }
+    }
+
+    fn on_burst(&self, cause: BurstCause) {
+        let mut recoveries = self.recoveries.borrow_mut();
+        match cause {
+            BurstCause::Healed => recoveries.on_healed(self.config.servers.len()),
+            BurstCause::Fault | BurstCause::Failover => recoveries.stop_waiting(),
         }
     }
 
@@ -189,6 +208,7 @@ impl WorkloadProgress {
             "keys_read": self.keys_read.get(),
             "check": *self.check.borrow(),
             "disagreements": self.disagreements.get(),
+            "recoveries": self.recoveries.borrow().count,
             "unreached": *self.unreached.borrow(),
             "awaits_writes": !self.awaited.borrow().is_empty(),
             "refusal": self.awaited.borrow().values().flatten().next(),
@@ -231,10 +251,13 @@ pub async fn run<C: DatabaseClient>(
     let pacer = BurstPacer::new(config);
     let workers =
         (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress, &pacer));
+    let witnesses = (0..config.servers.len())
+        .map(|server| witness::run::<C>(config, server, &generator, &pacer));
     let (actions, served) = (ActionRunner::<C>::new(config), tokio::sync::Notify::new());
     let maintain = async {
         let on_burst = |cause| {
             generator.borrow_mut().retire_last_key();
+            progress.on_burst(cause);
             pacer.begin(cause);
         };
         let on_quiet = || {
@@ -253,7 +276,7 @@ pub async fn run<C: DatabaseClient>(
         Ok(())
     };
     let load_and_check = async {
-        tokio::join!(join_all(workers), served.notified());
+        tokio::join!(join_all(workers), join_all(witnesses), served.notified());
         sleep(SETTLE_TIME).await;
         let reads = generator.borrow_mut().final_reads();
         final_reads::run::<C>(config, &reads, &progress).await;
@@ -325,15 +348,24 @@ async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> (ConnectTarge
     }
 }
 
+/// One worker stays with each server, to see it when it is stale, restarted or promoted. The others move on
+/// after an error, to keep up the load.
+const fn stays_with_server(config: &WorkloadConfig, worker: usize) -> bool {
+    worker < config.servers.len() && config.servers.len() <= config.concurrency
+}
+
 /// Chooses a worker's next operation. A new connection starts with a read of the worker's last write.
 fn next_op(
     generator: &mut OpGenerator,
     memory: &mut WorkerMemory,
     is_new: bool,
-    is_quiet: bool,
-    pacer: &BurstPacer,
     worker: usize,
+    progress: &WorkloadProgress,
+    pacer: &BurstPacer,
 ) -> WorkloadOp {
+    let is_quiet = progress.is_quiet.get();
+    let is_awaited =
+        stays_with_server(progress.config, worker) && progress.recoveries.borrow().awaits(worker);
     // A server that fails all reads, or those of missing keys, must still be offered writes.
     let read_back = generator
         .read_back(memory)
@@ -341,8 +373,10 @@ fn next_op(
     memory.skips_read_back = read_back.is_some();
     match read_back {
         Some(read) => read,
-        None if pacer.take_read_back(worker) && !is_quiet => generator.next_after_fault(memory),
-        None => generator.next(memory, is_quiet || pacer.awaits_write()),
+        None if (pacer.take_read_back(worker) || is_awaited) && !is_quiet => {
+            generator.next_after_fault(memory)
+        }
+        None => generator.next(memory, is_quiet || pacer.awaits_write(worker)),
     }
 }
 
@@ -384,9 +418,7 @@ async fn work<C: DatabaseClient>(
     let config = progress.config;
     let target = ConnectTarget::new(config, worker, worker, ConnectPurpose::Load);
     let mut session = ClientSession::<C>::new(target);
-    // One worker stays with each server, to see it when it is stale, restarted or promoted. The others move
-    // on after an error, to keep up the load.
-    let stays = worker < config.servers.len() && config.servers.len() <= config.concurrency;
+    let stays = stays_with_server(config, worker);
     let (mut memory, mut refusals, mut visit) = (WorkerMemory::default(), 0, 0);
     while !progress.is_load_over() {
         let (is_quiet, started) = (progress.is_quiet.get(), Instant::now());
@@ -400,15 +432,18 @@ async fn work<C: DatabaseClient>(
             match (is_probe, is_surge) {
                 (true, _) => generator.next(memory, true),
                 (_, true) => generator.next_in_surge(memory),
-                _ => next_op(generator, memory, is_new, is_quiet, pacer, worker),
+                _ => next_op(generator, memory, is_new, worker, progress, pacer),
             }
         };
         let on_write = |op: &WorkloadOp| {
+            pacer.set_busy(worker, false);
             generator.borrow_mut().last_acknowledged_key = op.key;
             pacer.on_write(started);
             progress.on_write(started.elapsed(), is_quiet);
         };
+        pacer.set_busy(worker, true);
         let result = attempt(&mut session, &mut memory, choose, on_write).await;
+        pacer.set_busy(worker, false);
         progress.observe(&session.target, &result);
         let has_succeeded = result.is_ok();
         match result.map(|is_write| is_write == Some(true)) {

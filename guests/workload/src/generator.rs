@@ -416,6 +416,10 @@ impl OpGenerator {
         self.read(worker.last_written, worker)
     }
 
+    pub fn read_last_acknowledged(&self) -> Option<WorkloadOp> {
+        self.read(self.last_acknowledged_key, &WorkerMemory::default())
+    }
+
     /// The operations that together read all data.
     pub fn final_reads(&mut self) -> Vec<WorkloadOp> {
         self.choice = 0;

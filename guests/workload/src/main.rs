@@ -16,11 +16,13 @@ mod final_reads;
 mod generator;
 mod mix;
 mod operation;
+mod recoveries;
 mod server_check;
 mod session;
 mod shared_writes;
 mod signals;
 mod value;
+mod witness;
 
 use std::error::Error;
 use std::process::ExitCode;

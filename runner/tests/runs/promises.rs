@@ -41,6 +41,7 @@ const LOST_DATA: [&str; 2] = ["history: register", "replicas-agree: register"];
 #[ignore = "takes over 10 CPU seconds"]
 fn the_sound_store_passes() {
     assert!(search("sound", "6", PASSED).is_empty());
+    assert!(search("sound-with-more-drift", "3", PASSED).is_empty());
 }
 
 #[test]
@@ -83,4 +84,16 @@ fn data_that_a_row_of_near_timeouts_loses_is_found() {
 #[ignore = "takes over 10 CPU seconds"]
 fn data_that_a_member_far_behind_loses_is_found() {
     assert_found("snapshot", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn data_that_a_late_message_loses_is_found() {
+    assert_found("late", &LOST_DATA);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_lease_that_drifting_clocks_outlast_is_found() {
+    assert_found("lease", &["history: register"]);
 }

@@ -75,9 +75,8 @@ type replica struct {
 	// The polls of peers that cannot hear the present leader.
 	polls     int
 	firstPoll time.Duration
-	// The highest term of any message from each peer, and when that term began.
-	peerTerms  map[int]int
-	newTerms   map[int]time.Duration
+	// When the leader of each term sent its newest message.
+	newest     map[int]time.Duration
 	lostQuorum bool
 }
 
@@ -274,11 +273,13 @@ func (r *replica) onGrant(m message) {
 }
 
 func (r *replica) onEntries(m message) {
+	if m.Sent > r.newest[m.Term] {
+		r.newest[m.Term] = m.Sent
+	} else if bug == "late" && m.Sent < r.newest[m.Term]-election/2 {
+		// A message that those of a later connection have overtaken looks like a restart of the cluster.
+		r.data = map[string]string{}
+	}
 	if m.Term < r.term {
-		// A message that its sender's later ones have overtaken looks like a restart of the cluster.
-		if bug == "late" && m.Term < r.peerTerms[m.From] && r.now()-r.newTerms[m.From] > heartbeat {
-			r.data = map[string]string{}
-		}
 		r.send(m.From, message{Kind: "ack"})
 		return
 	}
@@ -356,9 +357,6 @@ func (r *replica) receive(m message) {
 	case "granted poll", "granted vote":
 		r.onGrant(m)
 		return
-	}
-	if m.Term > r.peerTerms[m.From] {
-		r.peerTerms[m.From], r.newTerms[m.From] = m.Term, r.now()
 	}
 	if m.Term > r.term {
 		r.stepDown()
@@ -518,7 +516,7 @@ func main() {
 	r := &replica{
 		id: id - 1, started: time.Now(), vote: -1, leader: -1, entries: []entry{{}}, data: map[string]string{},
 		next: make([]int, count), match: make([]int, count), confirmed: make([]time.Duration, count),
-		peerTerms: map[int]int{}, newTerms: map[int]time.Duration{},
+		newest:  map[int]time.Duration{},
 		waiting: map[int]chan bool{}, votes: map[int]bool{}, queues: make([]chan message, count),
 	}
 	r.recover()

@@ -255,6 +255,9 @@ impl RunController<'_> {
         }
         if name == WORKLOAD_EVENT {
             self.operations.on_workload_status(self.plan, details);
+            self.injector
+                .acknowledgements
+                .on_recoveries(details["recoveries"].as_u64().unwrap_or(0));
             self.await_early_end(time, details);
         }
         if name == PORTS_EVENT {

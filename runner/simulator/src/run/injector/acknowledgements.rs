@@ -16,6 +16,10 @@ pub(crate) struct Acknowledgements {
     latest_ns: Option<u64>,
     is_new: bool,
     pub(super) count: u64,
+    /// How often all servers of a workload have answered a read after the faults had ended.
+    recoveries: u64,
+    /// Whether faults have ended since the last such time.
+    awaits_reads: bool,
 }
 
 impl Acknowledgements {
@@ -36,6 +40,23 @@ impl Acknowledgements {
         self.latest_ns = self.latest_ns.max(Some(invoked_ns));
         self.is_new = true;
         self.count += 1;
+    }
+
+    /// Reports the count of recoveries in a workload's status.
+    pub fn on_recoveries(&mut self, recoveries: u64) {
+        if recoveries > self.recoveries {
+            self.recoveries = recoveries;
+            self.awaits_reads = false;
+        }
+    }
+
+    /// In some systems only the leader answers, so reads are awaited only once all servers have answered.
+    pub(super) const fn on_faults_healed(&mut self) {
+        self.awaits_reads = self.recoveries > 0;
+    }
+
+    pub(super) const fn awaits_reads(&self) -> bool {
+        self.awaits_reads
     }
 
     pub(super) const fn has_any(&self) -> bool {

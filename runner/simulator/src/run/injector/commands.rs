@@ -169,6 +169,10 @@ impl FaultInjector<'_> {
             });
             self.control
                 .end_action(action, ended.as_ref(), is_disturbed);
+            self.dense.on_action_end(
+                action.fault,
+                ended.as_ref().is_some_and(|result| result.well),
+            );
         }
         if let Some(index) = command.suite {
             self.on_suite_command_end(

@@ -9,6 +9,7 @@
 
 mod lag;
 mod late;
+mod maintenance;
 mod recovery;
 mod sites;
 mod steps;
@@ -148,6 +149,7 @@ pub(super) struct DenseState {
     planned: Vec<PlannedStrike>,
     lag: lag::LagState,
     late_message: Option<late::LateMessage>,
+    maintenance: Option<maintenance::Maintenance>,
     /// Whether the partition that is being drawn may be partial.
     allows_partial: bool,
     /// The kinds of faults that it has injected.
@@ -245,6 +247,7 @@ impl FaultInjector<'_> {
         self.queue.remove_first(ScheduledEvent::DenseTick);
         self.dense.phase = DensePhase::Off;
         self.dense.planned.clear();
+        self.dense.maintenance = None;
     }
 
     fn disarm_dense_traps(&mut self) {
@@ -275,7 +278,10 @@ impl FaultInjector<'_> {
             DensePhase::Aiming { step, since_ns, .. } => self.widen_aim(at, step, at - since_ns),
             DensePhase::Striking(mut strike) => {
                 self.measure_timeout(at, &mut strike, has_reacted);
-                self.check_strike(at, strike);
+                self.dense.phase = DensePhase::Striking(strike);
+                if !self.continue_maintenance(at, strike) {
+                    self.check_strike(at, strike);
+                }
             }
         }
         self.aim_follow_up(at);

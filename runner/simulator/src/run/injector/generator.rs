@@ -61,8 +61,9 @@ impl FaultInjector<'_> {
             kinds.filter(|kind| !only_acts || !self.enabled_actions(generator, *kind).is_empty());
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
-        let is_replaced =
-            only_acts && possible.is_empty() || self.gives_way_to_search(&generator.kinds);
+        let is_replaced = only_acts && possible.is_empty()
+            || self.gives_way_to_search(&generator.kinds)
+            || self.aims_all_actions();
         if !is_replaced {
             self.control.ledger.count_firing(&generator.name);
         }

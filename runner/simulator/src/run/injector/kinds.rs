@@ -22,7 +22,7 @@ use crate::plan::fault::{FaultEffect, FaultSizes, FaultTarget};
 use crate::plan::model::DurationRange;
 use crate::scenario::vocab::FaultKind;
 
-pub(super) use action::{ActionEffect, RunningAction};
+pub(super) use action::{ActionEffect, RunningAction, draw_action_choice};
 pub(super) use clock::{ClockEffect, ClockUndo};
 pub(super) use disk::{DiskEffect, DiskUndo};
 pub(super) use interrupt::{InterruptEffect, InterruptUndo};

@@ -40,6 +40,9 @@ impl FaultInjector<'_> {
     pub(super) fn signal_burst(&mut self) {
         let is_disturbed = !self.control.nodes.down().is_empty()
             || self.active.values().any(|fault| fault.has_burst);
+        if !is_disturbed {
+            self.acknowledgements.on_faults_healed();
+        }
         self.control
             .signal_workloads(if is_disturbed { "fault" } else { "healed" });
     }

@@ -1,11 +1,16 @@
 //! A late message: the data of one connection waits while the timeline goes on, and arrives just after an
 //! election, a reconnection or a restart.
 
+use super::super::queue::ScheduledEvent;
+use super::super::storm::log_uniform_over;
 use super::super::{FaultInjector, SEQUENCE};
-use super::{DenseStep, PlannedStrike};
+use super::{DenseStep, MS, PlannedStrike};
 
 /// The most rare activities or new connections that the data waits for.
 const MAX_CUES: u64 = 6;
+/// The range of the time by which half of the messages miss their cue. The first write after a fault can
+/// succeed long before the sender and the receiver talk to each other again.
+const DELAY_NS: (u64, u64) = (20 * MS, 2_000 * MS);
 
 /// When held data arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +83,7 @@ impl FaultInjector<'_> {
         if is_due || !self.active.contains_key(fault) {
             let fault = *fault;
             self.dense.late_message = None;
-            self.end_fault(at, fault);
+            self.release_late_message(at, fault);
         }
     }
 
@@ -88,7 +93,17 @@ impl FaultInjector<'_> {
             .late_message
             .take_if(|late| late.cue == ReleaseCue::Recovery)
         {
-            self.end_fault(at, late.fault);
+            self.release_late_message(at, late.fault);
         }
+    }
+
+    fn release_late_message(&mut self, at: u64, fault: u64) {
+        let stream = self.random.stream(SEQUENCE);
+        if stream.below(2) == 0 {
+            return self.end_fault(at, fault);
+        }
+        let delay_ns = log_uniform_over(stream, DELAY_NS.0, DELAY_NS.1);
+        self.queue
+            .add(at + delay_ns, ScheduledEvent::EndFault(fault));
     }
 }

@@ -50,18 +50,19 @@ impl FaultInjector<'_> {
     pub(super) fn check_recovery(&mut self, at: u64, since_ns: u64, are_back: bool) {
         let is_overdue = at - since_ns >= self.patience_ns();
         let has_workloads = self.index.has_workloads();
+        let awaits_reads = self.acknowledgements.awaits_reads() && self.dense_style().awaits_reads;
         if !self.awaited_faults().is_empty() || at < self.calls.held_until || self.holds_faults() {
             self.await_recovery(at);
         } else if !are_back {
             self.await_servers(at, since_ns);
-        } else if self.acknowledgements.has_one_since(since_ns) {
+        } else if self.acknowledgements.has_one_since(since_ns) && !awaits_reads {
             self.aim_next_fault(at);
         } else if !has_workloads && !self.acknowledgements.has_any() {
             let (min_ns, max_ns) = BLIND_REST_NS;
             let until_ns = at + log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
             self.dense.phase = DensePhase::Resting { until_ns };
         } else if is_overdue && has_workloads && self.is_short() {
-            // Another crash could revive a system that is stuck, and so hide that from the final checks.
+            // Another crash could revive a stuck system or server, and so hide it from the final checks.
             self.move_quiet_period(at, at + 1);
         } else if is_overdue {
             self.aim_next_fault(at);

@@ -34,6 +34,20 @@ const FIRST_CRASH_FACTOR: u64 = 8;
 /// One in this many partitions and pauses ends at one of the first rare activities, such as an election.
 const REACTION_ODDS: u64 = 3;
 const MAX_REACTIONS: u64 = 3;
+/// One seed in this many has each of these as its most common fault. Among all others, they are too rare to
+/// meet the right node at the right time.
+const FOCUS_ODDS: u64 = 16;
+const FOCUSES: [DenseStep; 4] = [
+    DenseStep::LateMessage,
+    DenseStep::LateMessage,
+    DenseStep::Pause,
+    DenseStep::Rolling,
+];
+const FOCUS_WEIGHT: u64 = 48;
+/// Of the other seeds, one in this many consists of partitions with maintenance, if there are actions.
+const MAINTENANCE_ODDS: u64 = 3;
+/// Those seeds, and one in this many others, wait for a read at each server.
+const PATIENCE_ODDS: u64 = 8;
 const SHORTEST_OUTAGE_NS: u64 = 20 * MS;
 /// The range from which a fault that need not end at once draws its least duration.
 const LEAST_DURATION_NS: (u64, u64) = (50 * MS, 2_000 * MS);
@@ -119,20 +133,42 @@ pub(in crate::run::injector) struct DenseStyle {
     pub follow_ups: u64,
     /// Of eight crashes, how many are followed by a fault at another node before the restart is over.
     overlaps: u64,
+    focus: Option<DenseStep>,
+    /// Whether actions are aimed at its outages.
+    pub maintains: bool,
+    /// Whether the next fault waits until each server has answered a read.
+    pub awaits_reads: bool,
 }
 
 impl<'p> FaultInjector<'p> {
     pub(in crate::run::injector) fn dense_style(&self) -> DenseStyle {
         let mut stream = self.random.tape.stream(&fault_stream("dense/style"));
         let mut draw = |choices: [u64; 4]| choices[stream.below(4) as usize];
-        DenseStyle {
+        let mut style = DenseStyle {
+            focus: None,
+            maintains: false,
+            awaits_reads: false,
             crashes: draw([3, 4, 6, 12]),
             pauses: draw([0, 3, 3, 6]),
             others: draw([0, 3, 3, 6]),
             sequences: draw([1, 2, 3, 6]),
             follow_ups: draw([0, 1, 2, 4]),
             overlaps: draw([2, 4, 6, 8]),
+        };
+        if self.has_several_servers() {
+            style.focus = FOCUSES.get(stream.below(FOCUS_ODDS) as usize).copied();
+            style.maintains = stream.below(MAINTENANCE_ODDS) == 0
+                && style.focus.is_none()
+                && !self.plan.faults.actions.is_empty();
+            style.awaits_reads = stream.below(PATIENCE_ODDS) == 0 || style.maintains;
         }
+        if style.maintains {
+            style.focus = Some(DenseStep::Partition);
+        }
+        if style.focus.is_some() {
+            style.sequences = 1;
+        }
+        style
     }
 
     pub(super) fn step_permits(
@@ -185,6 +221,7 @@ impl<'p> FaultInjector<'p> {
             // Restarts cost far more than anything else.
             let restarts = self.restarts_of(&self.step_permits(at, step, node)[0]);
             let weight = match step {
+                _ if style.focus == Some(step) => FOCUS_WEIGHT,
                 DenseStep::Partition if is_cluster => 12,
                 DenseStep::Partition => 1,
                 DenseStep::Pause => style.pauses,
@@ -439,11 +476,18 @@ impl<'p> FaultInjector<'p> {
         }
         let chosen =
             *faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize)?;
-        self.dense.allows_partial = step == DenseStep::Partition && planned.kind.is_none();
+        let maintenance = self.draw_maintenance(at, planned);
+        self.dense.allows_partial =
+            step == DenseStep::Partition && planned.kind.is_none() && maintenance.is_none();
         let fault = self.draw_site_fault(SEQUENCE, chosen);
         self.dense.allows_partial = false;
         let mut fault = fault?;
         let runs_out = match chosen {
+            SiteFault::Permitted(permit) if maintenance.is_some() => {
+                let longest_ns = self.longest_ns(at, &permit);
+                fault.duration = fault.duration.and(Some((longest_ns, longest_ns).into()));
+                false
+            }
             SiteFault::Permitted(permit) => self.size_fault(at, planned, &permit, &mut fault),
             _ => false,
         };
@@ -476,8 +520,10 @@ impl<'p> FaultInjector<'p> {
             (DenseStep::Lag, Some(id)) => self.follow_laggard(at, id, node),
             (DenseStep::LateMessage, Some(id)) => self.follow_late_message(at, id, node),
             (DenseStep::Rolling, _) => self.plan_roll(at, planned, fault.action.kind()),
+            (DenseStep::Partition, Some(_)) => self.maybe_slow_clock(at, node, &fault),
             _ => {}
         }
+        self.dense.maintenance = maintenance;
         Some(strike)
     }
 

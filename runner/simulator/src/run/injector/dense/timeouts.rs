@@ -3,6 +3,8 @@
 use super::super::storm::log_uniform_over;
 use super::super::{FaultInjector, SEQUENCE};
 use super::{DenseStep, MS, PlannedStrike, Strike};
+use crate::plan::fault::{ClockAction, FaultEffect, FaultSpec};
+use crate::scenario::vocab::{ClockKind, FaultKind};
 
 /// A reaction that comes sooner answers an error, and no timeout.
 const LEAST_TIMEOUT_NS: u64 = 50 * MS;
@@ -41,6 +43,32 @@ impl FaultInjector<'_> {
         let timeout_ns = timeouts[stream.below(timeouts.len() as u64) as usize];
         Some(timeout_ns / 100 * stream.range(NEAR_PERCENT.0, NEAR_PERCENT.1))
             .filter(|ns| *ns <= max_ns)
+    }
+
+    /// Slows the clock of half of the nodes that an `outage` cuts off, by as much as is promised. Their
+    /// leases and timeouts then outlast those of the others.
+    pub(super) fn maybe_slow_clock(&mut self, at: u64, node: usize, outage: &FaultSpec) {
+        let mut permits = self.permits(at, node).into_iter();
+        let Some(permit) =
+            permits.find(|permit| permit.kind == FaultKind::Clock(ClockKind::ClockDrift))
+        else {
+            return;
+        };
+        let Some(sizes) = permit
+            .generator()
+            .and_then(|generator| generator.sizes.as_ref())
+        else {
+            return;
+        };
+        if self.control.nodes.drift(node) == 0
+            && self.random.stream(SEQUENCE).below(2) == 0
+            && let Some(mut drift) = self.use_permit(SEQUENCE, permit)
+            && let FaultEffect::Clock(ClockAction::ClockDrift { by_ppb, .. }) = &mut drift.action
+        {
+            *by_ppb = -sizes.drift_ppb.cast_signed();
+            drift.duration = outage.duration;
+            self.try_start(at, &drift);
+        }
     }
 
     /// Lets half of the outages near a timeout recur, before the system has settled.

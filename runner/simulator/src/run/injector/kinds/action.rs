@@ -3,6 +3,7 @@
 
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::node::BIN;
+use chaosrun_vmm::tape::Stream;
 
 use super::DrawContext;
 use super::process::run_request;
@@ -16,7 +17,7 @@ use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::PreparedFault;
 
 /// Choices stay short enough to read in a finding.
-const CHOICES: u64 = 1000;
+const CHOICES: u32 = 1000;
 const RARE_ODDS: u64 = 4;
 /// A load in bursts has about a quarter of the operations, and so gets a quarter of the random actions.
 const BURST_ODDS: u64 = 4;
@@ -34,7 +35,7 @@ pub(in crate::run::injector) struct ActionEffect {
 /// An action whose command has not ended.
 #[derive(Debug, Clone)]
 pub(in crate::run::injector) struct RunningAction {
-    fault: u64,
+    pub fault: u64,
     source: String,
     id: String,
     target: usize,
@@ -48,6 +49,10 @@ pub(super) fn draw(draw: &mut DrawContext<'_>) -> Option<ActionUse> {
         id,
         choice: None,
     })
+}
+
+pub(in crate::run::injector) fn draw_action_choice(stream: &mut Stream) -> u32 {
+    stream.below(CHOICES.into()) as u32
 }
 
 impl PlanIndex<'_> {
@@ -120,7 +125,8 @@ impl FaultResolver<'_> {
             details: vec![("id", id.as_str().into())],
             ..PreparedFault::default()
         };
-        let choice = choice.map_or_else(|| self.random.stream(name).below(CHOICES), u64::from);
+        let choice =
+            u64::from(choice.unwrap_or_else(|| draw_action_choice(self.random.stream(name))));
         if matches!(action.method, ActionMethod::Request { .. }) {
             prepared.details.push(("choice", choice.into()));
         }

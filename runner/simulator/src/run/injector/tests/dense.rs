@@ -109,3 +109,40 @@ fn other_nodes_get_faults_while_one_restarts() {
     };
     assert!((1..10).any(overlaps));
 }
+
+#[test]
+fn some_seeds_aim_actions_at_outages() {
+    let faults = r#"random rate="1/1000h" from="partition,action""#;
+    let aims = |seed| {
+        let begun = dense_faults(faults, seed, |_| true);
+        begun
+            .windows(2)
+            .any(|pair| pair[0].1.name == "partition" && pair[1].1.name == "action")
+    };
+    assert!((3..20).contains(&(1..40).filter(|seed| aims(*seed)).count()));
+}
+
+#[test]
+fn some_seeds_wait_for_a_server_that_answers_no_reads() {
+    let plan = plan(r#"random rate="1/1000h" from="partition" for="10ms"; dense"#);
+    let faults = |seed, is_stuck: bool| {
+        let mut injector = FaultInjector::new(&plan, &crate::run::tape(&plan, seed));
+        (0..5).for_each(|node| injector.on_init_listening(0, node));
+        injector.acknowledgements.on_recoveries(1);
+        injector.acknowledgements.on_faults_healed();
+        injector
+            .acknowledgements
+            .on_recoveries(if is_stuck { 1 } else { 2 });
+        let mut has_fault = false;
+        while let Some(at) = injector.next_deadline().filter(|at| *at <= 4 * S) {
+            injector.acknowledgements.on_success(at);
+            has_fault |= injector
+                .advance(at)
+                .iter()
+                .any(|it| matches!(it, FaultAction::Record { .. }));
+        }
+        has_fault
+    };
+    assert!((1..40).all(|seed| faults(seed, false)));
+    assert!((1..12).contains(&(1..40).filter(|seed| !faults(*seed, true)).count()));
+}

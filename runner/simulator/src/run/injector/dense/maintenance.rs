@@ -1,0 +1,180 @@
+//! Maintenance during an outage. Random actions rarely meet one, and almost never twice. Operators, however,
+//! act when a node is away, and try again if that fails.
+
+use super::super::kinds::draw_action_choice;
+use super::super::storm::log_uniform_over;
+use super::super::{FaultInjector, SEQUENCE};
+use super::{DenseState, DenseStep, MS, PlannedStrike, Strike};
+use crate::plan::fault::{ActionUse, FaultEffect, FaultSpec};
+use crate::scenario::vocab::Family;
+
+const MAX_ACTIONS: u64 = 3;
+/// The range of the time from the start of the last action to the fault that interrupts it.
+const INTERRUPTION_NS: (u64, u64) = (5 * MS, 200 * MS);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ActionState {
+    /// It starts once a write has succeeded during the outage.
+    Due {
+        is_retry: bool,
+    },
+    /// It runs as the fault with this ID.
+    Running(u64),
+    Succeeded,
+    /// The outage gives way to another fault at this time.
+    InterruptedAt(u64),
+}
+
+/// The actions of one outage. They end with the retry of the first that fails.
+#[derive(Debug, Clone)]
+pub(super) struct Maintenance {
+    absent: usize,
+    action: FaultSpec,
+    target: usize,
+    state: ActionState,
+    /// The further actions that follow while all succeed.
+    actions_left: u64,
+}
+
+impl DenseState {
+    pub(in crate::run::injector) fn on_action_end(&mut self, fault: u64, has_succeeded: bool) {
+        if let Some(maintenance) = &mut self.maintenance
+            && maintenance.state == ActionState::Running(fault)
+        {
+            maintenance.state = match has_succeeded {
+                true => ActionState::Succeeded,
+                false => ActionState::Due { is_retry: true },
+            };
+        }
+    }
+}
+
+impl FaultInjector<'_> {
+    /// Whether only aimed actions start, because a random one could repair what those have broken.
+    pub(in crate::run::injector) fn aims_all_actions(&self) -> bool {
+        self.dense.is_on()
+            && self.dense.serves_in_faults == Some(true)
+            && self.dense_style().maintains
+    }
+
+    /// In a seed with that style, draws actions for three of four outages.
+    pub(super) fn draw_maintenance(
+        &mut self,
+        at: u64,
+        outage: PlannedStrike,
+    ) -> Option<Maintenance> {
+        if !matches!(outage.step, DenseStep::Partition | DenseStep::Pause)
+            || outage.kind.is_some()
+            || self.dense.serves_in_faults == Some(false)
+            || !self.dense_style().maintains
+            || self.random.stream(SEQUENCE).below(4) == 0
+        {
+            return None;
+        }
+        let actions_left = self.random.stream(SEQUENCE).below(MAX_ACTIONS);
+        self.draw_action(at, outage.node, actions_left)
+    }
+
+    fn draw_action(&mut self, at: u64, absent: usize, actions_left: u64) -> Option<Maintenance> {
+        let mut permits = self.permits(at, absent).into_iter();
+        let permit = permits.find(|permit| permit.kind.family() == Family::Action)?;
+        let mut action = self.draw_fault(permit.generator()?, permit.kind)?;
+        let FaultEffect::Action(ActionUse::Action { id, choice, .. }) = &mut action.action else {
+            return None;
+        };
+        let mut targets = self.index.node_set(&self.plan.faults.actions.get(id)?.on);
+        targets.retain(|node| *node != absent);
+        let stream = self.random.stream(SEQUENCE);
+        *choice = Some(draw_action_choice(stream));
+        let target = *targets.get(stream.below(targets.len() as u64) as usize)?;
+        Some(Maintenance {
+            absent,
+            action,
+            target,
+            state: ActionState::Due { is_retry: false },
+            actions_left,
+        })
+    }
+
+    /// Returns `false` if there is no maintenance that keeps the `strike` from ending.
+    pub(super) fn continue_maintenance(&mut self, at: u64, strike: Strike) -> bool {
+        let Some(maintenance) = self.dense.maintenance.take() else {
+            return false;
+        };
+        if self.awaited_faults().is_empty() {
+            return false;
+        }
+        self.dense.maintenance = match maintenance.state {
+            ActionState::Due { is_retry }
+                if self.acknowledgements.has_one_since(strike.began_ns) =>
+            {
+                self.dense.serves_in_faults = Some(true);
+                self.start_action(at, maintenance, is_retry)
+            }
+            ActionState::Succeeded => (maintenance.actions_left.checked_sub(1))
+                .and_then(|left| self.draw_action(at, maintenance.absent, left)),
+            ActionState::InterruptedAt(due_ns) if at >= due_ns => {
+                self.interrupt_action(at, maintenance.target);
+                return true;
+            }
+            _ => Some(maintenance),
+        };
+        self.dense.maintenance.is_some()
+    }
+
+    /// Three of four retries are interrupted, and a quarter of the other last actions.
+    fn start_action(
+        &mut self,
+        at: u64,
+        maintenance: Maintenance,
+        is_retry: bool,
+    ) -> Option<Maintenance> {
+        let id = self.control.next_id;
+        self.victim = Some(maintenance.target);
+        let has_started = self.try_start(at, &maintenance.action);
+        self.victim = None;
+        let stream = self.random.stream(SEQUENCE);
+        let quarters = if is_retry {
+            3
+        } else {
+            u64::from(maintenance.actions_left == 0)
+        };
+        let state = if !has_started {
+            return None;
+        } else if stream.below(4) < quarters {
+            ActionState::InterruptedAt(
+                at + log_uniform_over(stream, INTERRUPTION_NS.0, INTERRUPTION_NS.1),
+            )
+        } else if is_retry {
+            return None;
+        } else {
+            ActionState::Running(id)
+        };
+        Some(Maintenance {
+            state,
+            ..maintenance
+        })
+    }
+
+    /// Ends the outage, and hits the action's `target` or the leader to which that may have passed it on.
+    fn interrupt_action(&mut self, at: u64, target: usize) {
+        self.disarm_dense_traps();
+        for id in self.awaited_faults() {
+            self.end_fault(at, id);
+        }
+        let steps = [
+            DenseStep::Partition,
+            DenseStep::Pause,
+            DenseStep::PowerLoss,
+            DenseStep::Crash,
+        ];
+        let Some(step) = self.draw_dense_step(at, &steps) else {
+            return self.await_recovery(at);
+        };
+        let node = match self.roles.holders().first() {
+            Some(&leader) if self.random.stream(SEQUENCE).below(3) != 0 => leader,
+            _ => target,
+        };
+        self.strike_as_planned(at, PlannedStrike::drawn(step, node));
+    }
+}
