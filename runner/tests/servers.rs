@@ -235,6 +235,18 @@ fn hashicorp_raft_diverges_after_a_heartbeat_of_a_new_term() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn hashicorp_raft_refuses_writes_after_a_blocked_transfer() {
+    assert_published("hashicorp-raft-696", "leadership transfer in progress");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn hashicorp_raft_installs_one_snapshot_again_and_again() {
+    assert_published("hashicorp-raft-697", "Installed remote snapshot");
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn nats_does_not_load_its_streams_from_a_full_disk() {
     assert_told_apart(
         "found/nats-full-disk",

@@ -153,11 +153,7 @@ fn published_bugs_notice_every_canary_once_they_are_fixed() {
         ("found/valkey-aof-tail", "", quiet),
         ("benchmark/published/etcd-14370", "variant=fixed", quiet),
         ("benchmark/published/etcd-watches", "variant=fixed", quiet),
-        (
-            "benchmark/published/hashicorp-raft-695",
-            "variant=fixed",
-            quiet,
-        ),
+        ("benchmark/published/hashicorp-raft", "variant=fixed", quiet),
         (
             "benchmark/published/postgresql-g2-item",
             "variant=fixed",

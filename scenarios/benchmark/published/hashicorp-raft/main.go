@@ -3,7 +3,10 @@
 // Usage: sets OWN-ADDRESS ALL-ADDRESSES...
 //
 // The leader handles `POST /sets/KEY/NUMBER`. Any server handles `GET /sets/KEY`, once it has applied a command
-// that it had the leader commit for that read.
+// that it had the leader commit for that read. `POST /transfer/NUMBER` hands the leadership to a server,
+// and `POST /snapshot` compacts the leader's log.
+//
+// The variable AVOID lists the issues of the library to work around.
 package main
 
 import (
@@ -18,6 +21,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +29,8 @@ import (
 )
 
 const timeout = time.Second
+
+func avoids(issue string) bool { return strings.Contains(os.Getenv("AVOID"), issue) }
 
 // sets is the state machine. A command is `KEY/NUMBER`, or empty for a read.
 type sets struct {
@@ -84,6 +90,11 @@ type server struct {
 	raft   *raft.Raft
 	sets   *sets
 	client http.Client
+	peers  []raft.Server
+	// The last term in which this server has tried to hand over.
+	transferTerm atomic.Value
+	// Held for writing during a snapshot.
+	commits sync.RWMutex
 }
 
 func (s *server) leaderURL(path string) (string, error) {
@@ -91,20 +102,63 @@ func (s *server) leaderURL(path string) (string, error) {
 	return "http://" + host + ":8000" + path, err
 }
 
-// commit replies with the index of a command. 503 means that it certainly had no effect.
+// redirect sends the client to the leader. 503 means that the request certainly had no effect.
+func (s *server) redirect(reply http.ResponseWriter, request *http.Request) {
+	if url, err := s.leaderURL(request.URL.Path); err == nil {
+		http.Redirect(reply, request, url, http.StatusTemporaryRedirect)
+	} else {
+		http.Error(reply, "no leader", http.StatusServiceUnavailable)
+	}
+}
+
+// commit replies with the index of a command.
 func (s *server) commit(reply http.ResponseWriter, request *http.Request, command string) {
+	s.commits.RLock()
+	defer s.commits.RUnlock()
 	future := s.raft.Apply([]byte(command), timeout)
 	switch err := future.Error(); {
 	case err == nil:
 		fmt.Fprint(reply, future.Index())
-	case !errors.Is(err, raft.ErrNotLeader):
-		http.Error(reply, err.Error(), http.StatusInternalServerError)
+	case errors.Is(err, raft.ErrNotLeader):
+		s.redirect(reply, request)
 	default:
-		if url, err := s.leaderURL(request.URL.Path); err == nil {
-			http.Redirect(reply, request, url, http.StatusTemporaryRedirect)
-		} else {
-			http.Error(reply, "no leader", http.StatusServiceUnavailable)
+		http.Error(reply, err.Error(), http.StatusInternalServerError)
+	}
+}
+
+func (s *server) transfer(reply http.ResponseWriter, request *http.Request, number int) {
+	if s.raft.State() != raft.Leader {
+		s.redirect(reply, request)
+		return
+	}
+	// A second transfer can block for good behind one that has timed out.
+	if avoids("696") {
+		if term := s.raft.Stats()["term"]; s.transferTerm.Swap(term) == term {
+			http.Error(reply, "one transfer per term", http.StatusServiceUnavailable)
+			return
 		}
+	}
+	peer := s.peers[number%len(s.peers)]
+	if err := s.raft.LeadershipTransferToServer(peer.ID, peer.Address).Error(); err != nil {
+		http.Error(reply, err.Error(), http.StatusInternalServerError)
+	}
+}
+
+func (s *server) snapshot(reply http.ResponseWriter, request *http.Request) {
+	if s.raft.State() != raft.Leader {
+		s.redirect(reply, request)
+		return
+	}
+	// A server that compacts its log while it has uncommitted entries can lose the entry at which the next
+	// leader must match it. It then never catches up, which would look like issue 697.
+	s.commits.Lock()
+	defer s.commits.Unlock()
+	err := s.raft.Barrier(timeout).Error()
+	if err == nil {
+		err = s.raft.Snapshot().Error()
+	}
+	if err != nil {
+		http.Error(reply, err.Error(), http.StatusInternalServerError)
 	}
 }
 
@@ -135,8 +189,12 @@ func (s *server) read(key string) ([]json.Number, error) {
 }
 
 func (s *server) ServeHTTP(reply http.ResponseWriter, request *http.Request) {
-	rest := strings.TrimPrefix(request.URL.Path, "/sets/")
-	if request.Method == http.MethodPost {
+	route, rest, _ := strings.Cut(request.URL.Path[1:], "/")
+	if route == "transfer" {
+		s.transfer(reply, request, must(strconv.Atoi(rest)))
+	} else if route == "snapshot" {
+		s.snapshot(reply, request)
+	} else if request.Method == http.MethodPost {
 		s.commit(reply, request, rest)
 	} else if members, err := s.read(rest); err != nil {
 		http.Error(reply, err.Error(), http.StatusServiceUnavailable)
@@ -165,12 +223,16 @@ func main() {
 	config.LocalID, config.LogLevel = raft.ServerID(own), "INFO"
 	config.HeartbeatTimeout, config.ElectionTimeout = 300*time.Millisecond, 300*time.Millisecond
 	config.LeaderLeaseTimeout = 150 * time.Millisecond
+	// With the default of 10,240 trailing entries, a short run sends no snapshot.
+	if !avoids("697") {
+		config.TrailingLogs = 1
+	}
 	store := must(raftboltdb.NewBoltStore("/data/raft.db"))
 	snapshots := must(raft.NewFileSnapshotStore("/data", 2, os.Stderr))
 	syncDirectory("/data")
 	tcp := must(raft.NewTCPTransport(own, nil, 3, timeout, os.Stderr))
 	var transport raft.Transport = tcp
-	if os.Getenv("HEARTBEATS") == "serial" {
+	if avoids("695") {
 		transport = serialTransport{tcp}
 	}
 	var cluster raft.Configuration
@@ -183,5 +245,6 @@ func main() {
 	}
 	state := &sets{Members: map[string][]json.Number{}}
 	node := must(raft.NewRaft(config, state, store, store, snapshots, transport))
-	log.Fatal(http.ListenAndServe(":8000", &server{node, state, http.Client{Timeout: timeout}}))
+	handler := &server{raft: node, sets: state, client: http.Client{Timeout: timeout}, peers: cluster.Servers}
+	log.Fatal(http.ListenAndServe(":8000", handler))
 }
