@@ -84,7 +84,7 @@ impl Search {
             return None;
         }
         (lag.is_growing, lag.has_failed) = (false, usable_end_ns.is_none());
-        lag.forks_left = FORKS_PER_STEP * (u64::from(self.tree.get(branch.from).depth) + 1);
+        lag.forks_left = FORKS_PER_STEP * (self.tree.get(branch.from).depth + 1);
         let node = self
             .tree
             .add(branch.from, branch.tape.clone(), usable_end_ns?);
