@@ -80,7 +80,7 @@ faults! { FOUR;
         assert_only_first_prints(&with, &without, "bytes from 10.1.128.1");
     }
     "restart" => a_node_that_moves_in_a_clean_reboot_keeps_what_it_has_not_synced,
-    r#"at "1500ms" { restart "n1" new-address=#true grace="1s" }"#,
+    r#"at "1s" { restart "n1" new-address=#true grace="1s" }"#,
     |with, without| {
         assert_only_first_prints(&with, &without, "n1 starts old with [data farewell]");
         assert_only_first_prints(&with, &without, "n1 reaches n1 at 10.1.128.1");
