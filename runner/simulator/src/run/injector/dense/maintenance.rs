@@ -96,7 +96,7 @@ impl FaultInjector<'_> {
         })
     }
 
-    /// Returns `false` if there is no maintenance that keeps the `strike` from ending.
+    /// Takes the next step of the maintenance. Returns `false` if none is left, so the outage may end.
     pub(super) fn continue_maintenance(&mut self, at: u64, strike: Strike) -> bool {
         let Some(maintenance) = self.dense.maintenance.take() else {
             return false;
