@@ -58,7 +58,6 @@ pub(crate) fn plain_value(value: &Value) -> String {
         Some(format!("{sign}{}", rough_duration(ns.unsigned_abs())))
     };
     match value {
-        Value::String(text) if let Some(percent) = percent_of_ppb(text) => percent,
         Value::String(text) => match text.split("..").map(duration).collect::<Option<Vec<_>>>() {
             Some(mut ends) => {
                 ends.dedup();
@@ -79,7 +78,7 @@ pub(crate) fn plain_value(value: &Value) -> String {
     }
 }
 
-pub(crate) fn plain_field((name, value): (&String, &Value)) -> Option<String> {
+fn plain_field((name, value): (&String, &Value)) -> Option<String> {
     match value {
         Value::Null | Value::Bool(false) => None,
         Value::Bool(true) => Some(name.replace('_', " ")),
@@ -104,11 +103,18 @@ impl InjectedFault {
         let others = named
             .iter()
             .filter(|(name, _)| !UNLISTED.contains(&name.as_str()) || self.is_limit(name));
-        let others = Vec::from_iter(others.filter_map(plain_field));
+        let others = Vec::from_iter(others.filter_map(|detail| self.plain_detail(detail)));
         if !others.is_empty() {
             sentence += &format!(" ({})", others.join(", "));
         }
         sentence + &named.get("call").and_then(trigger).unwrap_or_default()
+    }
+
+    pub(crate) fn plain_detail(&self, (name, value): (&String, &Value)) -> Option<String> {
+        match value.as_str().and_then(percent_of_ppb) {
+            Some(percent) if self.class == "clock" => Some(format!("{name} {percent}")),
+            _ => plain_field((name, value)),
+        }
     }
 
     /// Whether a detail is the `to` of a fault that has a rate, and no receivers.
@@ -327,7 +333,9 @@ mod tests {
             ("50000ppb", "0.005%"),
             ("ppb", "ppb"),
         ] {
-            assert_eq!(plain_value(&drift.into()), words);
+            let fault = InjectedFault::new("clock-drift", "clock", &["db"]).with("by", drift);
+            assert!(fault.in_words(None).ends_with(&format!("(by {words})")));
+            assert_eq!(plain_value(&drift.into()), drift);
         }
     }
 }

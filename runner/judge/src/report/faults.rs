@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::outcome::event::{FaultStage, InjectedFault};
-use crate::outcome::{text, words};
+use crate::outcome::text;
 
 #[doc(hidden)]
 pub use crate::compat::report_faults::*;
@@ -101,7 +101,7 @@ fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) ->
     let about = fault.details.named.iter();
     let about: Vec<String> = about
         .filter(|(name, _)| !matches!(name.as_str(), "id" | "lasted_ns" | "why"))
-        .filter_map(words::plain_field)
+        .filter_map(|detail| fault.plain_detail(detail))
         .collect();
     FaultSpan {
         name: fault.specific_kind(),
