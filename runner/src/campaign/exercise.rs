@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::is_search_source;
+use chaosrun_simulator::internal::{is_search_source, suits_dense_timelines};
 
 use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
@@ -244,7 +244,9 @@ impl<'a> ExerciseAudit<'a> {
             // Each action is judged by itself.
             return;
         }
-        if draws == 0 && counts.effective == 0 && self.has_search_faults() {
+        let mut kinds = generator.kinds.iter();
+        let is_dense = kinds.any(|kind| suits_dense_timelines(self.plan, *kind));
+        if draws == 0 && counts.effective == 0 && is_dense && self.has_search_faults() {
             // A dense timeline draws the block's kinds of faults under its own name.
             return;
         }

@@ -132,7 +132,7 @@ fn has_repeatable_schedule(plan: &Plan) -> bool {
 
 /// Whether a dense timeline may use a kind of fault. No write shows that a system has repaired a damaged
 /// disk, so the damage of many faults would add up, unless the budget limits it.
-pub(super) fn suits_dense_timelines(plan: &Plan, kind: FaultKind) -> bool {
+pub fn suits_dense_timelines(plan: &Plan, kind: FaultKind) -> bool {
     use DiskKind::{BitFlip, LostFlush, MisdirectedWrite, TornWrite};
     use OperationFaultKind::{FileCorrupt, FileTruncate};
     match kind {
