@@ -241,6 +241,16 @@ fn hashicorp_raft_refuses_writes_after_a_blocked_transfer() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn etcd_repeats_the_events_of_a_watch_after_a_snapshot() {
+    let file = scenario("published/etcd-15271");
+    sweep(&file, "fixed", "1..20", 0);
+    // Most earlier seeds fail on issue 15220.
+    let text = sweep(&file, "affected", "5..5", 1);
+    assert!(text.contains("nonmonotonic poll"), "{text}");
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn hashicorp_raft_installs_one_snapshot_again_and_again() {
     assert_published("hashicorp-raft-697", "Installed remote snapshot");
 }
