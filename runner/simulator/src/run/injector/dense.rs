@@ -279,7 +279,7 @@ impl FaultInjector<'_> {
             DensePhase::Striking(mut strike) => {
                 self.measure_timeout(at, &mut strike, has_reacted);
                 self.dense.phase = DensePhase::Striking(strike);
-                if !self.continue_maintenance(at, strike) {
+                if !self.continue_maintenance(at, strike, has_reacted) {
                     self.check_strike(at, strike);
                 }
             }
@@ -315,6 +315,9 @@ impl FaultInjector<'_> {
     }
 
     fn aim_next_fault(&mut self, at: u64) {
+        if self.rest_for_catch_up(at) {
+            return;
+        }
         self.disarm_dense_traps();
         if self.random.tape.hints().lag {
             return self.begin_long_lag(at);

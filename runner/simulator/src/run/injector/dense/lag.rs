@@ -6,7 +6,7 @@ use super::super::calls::TrapPurpose;
 use super::super::probe::SiteFault;
 use super::super::storm::log_uniform_over;
 use super::super::{FaultInjector, SEQUENCE};
-use super::{DensePhase, DenseStep, FollowUp, MS};
+use super::{DensePhase, DenseStep, FollowUp, MS, PlannedStrike};
 use crate::plan::fault::{FaultEffect, FaultSpec, NetworkAction, WriteSurge};
 
 /// The writes that a member misses in the successive lags of a timeline. A search keeps longer lags as
@@ -32,6 +32,8 @@ struct Laggard {
 pub(super) struct LagState {
     laggard: Option<Laggard>,
     count: usize,
+    /// Whether a catch-up begins only once the peers have restarted.
+    awaits_peers: bool,
 }
 
 impl LagState {
@@ -114,6 +116,39 @@ impl FaultInjector<'_> {
         self.dense.phase = DensePhase::Resting {
             until_ns: at + (at - laggard.since_ns) + CATCH_UP_NS,
         };
+        if self.random.stream(SEQUENCE).below(2) == 0 {
+            self.restart_peers(at, laggard.node);
+        }
+        self.aim_at_catch_up(at, laggard.node);
+    }
+
+    /// Crashes as many peers of a member as the budget allows. Most servers keep the writes for slow members
+    /// only in memory, so even a short lag then needs a snapshot.
+    fn restart_peers(&mut self, at: u64, laggard: usize) {
+        for node in self.step_targets(at, DenseStep::Crash) {
+            self.victim = Some(node);
+            let crash = PlannedStrike::drawn(DenseStep::Crash, node);
+            if node != laggard && self.inject_dense_fault(at, crash, None).is_some() {
+                self.dense.lag.awaits_peers = true;
+                self.await_recovery(at);
+            }
+        }
+        self.victim = None;
+        self.dense.overlapped_crash_ns = None;
+    }
+
+    /// Gives a member time to catch up from peers that have just restarted. Returns `false` if there is none.
+    pub(super) fn rest_for_catch_up(&mut self, at: u64) -> bool {
+        let is_due = std::mem::take(&mut self.dense.lag.awaits_peers);
+        if is_due {
+            self.dense.phase = DensePhase::Resting {
+                until_ns: at + CATCH_UP_NS,
+            };
+        }
+        is_due
+    }
+
+    fn aim_at_catch_up(&mut self, at: u64, laggard: usize) {
         let Some(step) = self.draw_dense_step(at, &DenseStep::IN_CATCH_UP) else {
             return;
         };
@@ -134,7 +169,7 @@ impl FaultInjector<'_> {
                 trap.skip = log_uniform_over(stream, 1, MAX_INSTALLING_CALLS) - 1;
             }
         }
-        nodes.retain(|node| (*node == laggard.node) != (aim == 2));
+        nodes.retain(|node| (*node == laggard) != (aim == 2));
         self.arm_trap(&nodes, trap, TrapPurpose::Dense(step));
         if aim == 2 {
             // The peer that sends the data shows itself by reaching new sites.

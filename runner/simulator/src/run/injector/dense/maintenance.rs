@@ -9,11 +9,17 @@ use crate::plan::fault::{ActionUse, FaultEffect, FaultSpec};
 use crate::scenario::vocab::Family;
 
 const MAX_ACTIONS: u64 = 3;
+/// An early action waits for up to this many reactions of the servers, one of which may be an election.
+const MAX_REACTIONS: u64 = 4;
 /// The range of the time from the start of the last action to the fault that interrupts it.
 const INTERRUPTION_NS: (u64, u64) = (5 * MS, 200 * MS);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ActionState {
+    /// It is due after this many further reactions, even if no write has succeeded yet.
+    Early {
+        reactions_left: u64,
+    },
     /// It starts once a write has succeeded during the outage.
     Due {
         is_retry: bool,
@@ -72,7 +78,15 @@ impl FaultInjector<'_> {
             return None;
         }
         let actions_left = self.random.stream(SEQUENCE).below(MAX_ACTIONS);
-        self.draw_action(at, outage.node, actions_left)
+        let mut maintenance = self.draw_action(at, outage.node, actions_left)?;
+        let stream = self.random.stream(SEQUENCE);
+        // Hooks act as soon as a failover begins, when the old leader may still be ahead of the new one.
+        if stream.below(2) == 0 {
+            maintenance.state = ActionState::Early {
+                reactions_left: stream.range(1, MAX_REACTIONS),
+            };
+        }
+        Some(maintenance)
     }
 
     fn draw_action(&mut self, at: u64, absent: usize, actions_left: u64) -> Option<Maintenance> {
@@ -97,18 +111,33 @@ impl FaultInjector<'_> {
     }
 
     /// Takes the next step of the maintenance. Returns `false` if none is left, so the outage may end.
-    pub(super) fn continue_maintenance(&mut self, at: u64, strike: Strike) -> bool {
+    pub(super) fn continue_maintenance(
+        &mut self,
+        at: u64,
+        strike: Strike,
+        has_reacted: bool,
+    ) -> bool {
         let Some(maintenance) = self.dense.maintenance.take() else {
             return false;
         };
         if self.awaited_faults().is_empty() {
             return false;
         }
+        let has_write = self.acknowledgements.has_one_since(strike.began_ns);
+        if has_write {
+            self.dense.serves_in_faults = Some(true);
+        }
         self.dense.maintenance = match maintenance.state {
-            ActionState::Due { is_retry }
-                if self.acknowledgements.has_one_since(strike.began_ns) =>
-            {
-                self.dense.serves_in_faults = Some(true);
+            ActionState::Early { reactions_left } => {
+                match reactions_left - u64::from(has_reacted) {
+                    reactions_left if reactions_left > 0 && !has_write => Some(Maintenance {
+                        state: ActionState::Early { reactions_left },
+                        ..maintenance
+                    }),
+                    _ => self.start_action(at, maintenance, false),
+                }
+            }
+            ActionState::Due { is_retry } if has_write => {
                 self.start_action(at, maintenance, is_retry)
             }
             ActionState::Succeeded => (maintenance.actions_left.checked_sub(1))

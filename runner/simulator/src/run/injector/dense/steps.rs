@@ -31,6 +31,8 @@ const MEASUREMENTS: u64 = 2;
 const ALL_NODES_ODDS: u64 = 4;
 /// Crashes have a small share because of their cost, but each kind comes early once.
 const FIRST_CRASH_FACTOR: u64 = 8;
+/// The first lag of a timeline is the shortest, and so the cheapest.
+const FIRST_LAG_FACTOR: u64 = 4;
 /// One in this many partitions and pauses ends at one of the first rare activities, such as an election.
 const REACTION_ODDS: u64 = 3;
 const MAX_REACTIONS: u64 = 3;
@@ -244,12 +246,11 @@ impl<'p> FaultInjector<'p> {
                 DenseStep::Rolling => 2,
                 DenseStep::Other => style.others,
             };
-            let is_first_crash = matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
-                && !self.dense.tried.contains(&step);
-            let factor = if is_first_crash {
-                FIRST_CRASH_FACTOR
-            } else {
-                1
+            let factor = match step {
+                _ if self.dense.tried.contains(&step) => 1,
+                DenseStep::PowerLoss | DenseStep::Crash => FIRST_CRASH_FACTOR,
+                DenseStep::Lag => FIRST_LAG_FACTOR,
+                _ => 1,
             };
             weight * factor
         }));

@@ -4,14 +4,24 @@ use super::*;
 
 /// The times and kinds of the faults of a dense run, whose clients' writes succeed only at `serves`.
 fn dense_faults(faults: &str, seed: u64, serves: impl Fn(u64) -> bool) -> Vec<(u64, FaultEvent)> {
-    let plan = plan(&format!("{faults}; dense"));
-    let mut injector = FaultInjector::new(&plan, &crate::run::tape(&plan, seed));
-    (0..5).for_each(|node| injector.on_init_listening(0, node));
-    let mut begun = Vec::new();
-    while let Some(at) = injector.next_deadline().filter(|at| *at <= 30 * S) {
+    faults_of_run(&plan(&format!("{faults}; dense")), seed, |injector, at| {
         if serves(at) {
             injector.acknowledgements.on_success(at);
         }
+    })
+}
+
+/// The times and kinds of the faults of a run. `guests` reports what has happened before each deadline.
+fn faults_of_run(
+    plan: &Plan,
+    seed: u64,
+    guests: impl Fn(&mut FaultInjector<'_>, u64),
+) -> Vec<(u64, FaultEvent)> {
+    let mut injector = FaultInjector::new(plan, &crate::run::tape(plan, seed));
+    (0..plan.nodes.len()).for_each(|node| injector.on_init_listening(0, node));
+    let mut begun = Vec::new();
+    while let Some(at) = injector.next_deadline().filter(|at| *at <= 30 * S) {
+        guests(&mut injector, at);
         for action in injector.advance(at) {
             if let FaultAction::World(WorldCommand::Start { node }) = action {
                 injector.on_init_listening(at, node);
@@ -120,6 +130,64 @@ fn some_seeds_aim_actions_at_outages() {
             .any(|pair| pair[0].1.name == "partition" && pair[1].1.name == "action")
     };
     assert!((3..20).contains(&(1..40).filter(|seed| aims(*seed)).count()));
+}
+
+/// The first letters of the kinds of faults of 40 runs with partitions and actions.
+fn maintenance(guests: impl Fn(&mut FaultInjector<'_>, u64)) -> String {
+    let plan = plan(r#"random rate="1/1000h" from="partition,action"; dense"#);
+    let begun = (1..40).flat_map(|seed| faults_of_run(&plan, seed, &guests));
+    begun.filter_map(|(_, it)| it.name.chars().next()).collect()
+}
+
+#[test]
+fn a_failed_action_is_retried_once() {
+    let letters = |has_succeeded| {
+        maintenance(|injector, at| {
+            injector.acknowledgements.on_success(at);
+            for action in injector.commands.drain(..).filter_map(|it| it.action) {
+                injector.dense.on_action_end(action.fault, has_succeeded);
+            }
+        })
+    };
+    let (failing, succeeding) = (letters(false), letters(true));
+    assert!(
+        failing.contains("paap") && !failing.contains("aaa"),
+        "{failing}"
+    );
+    assert!(succeeding.contains("paaap"), "{succeeding}");
+}
+
+#[test]
+fn an_action_can_follow_a_reaction_instead_of_a_write() {
+    let letters = |reacts| {
+        maintenance(|injector, at| match injector.has_active_faults() {
+            true if reacts => injector.dense.on_reaction(),
+            true => {}
+            false => injector.acknowledgements.on_success(at.saturating_sub(1)),
+        })
+    };
+    assert!(letters(true).contains('a') && !letters(false).contains('a'));
+}
+
+#[test]
+fn the_peers_of_a_lagging_member_restart_as_far_as_the_budget_allows() {
+    let most_at_once = |budget: &str| {
+        let plan = plan(&format!(
+            r#"random rate="1/1000h" from="partition,kill"; dense; {budget} }}
+               workload "set" client="redis" on="n"
+               properties {{"#
+        ));
+        let after_lag = |seed| {
+            let begun = faults_of_run(&plan, seed, |it, at| it.acknowledgements.on_success(at));
+            let groups = Vec::from_iter(begun.chunk_by(|one, next| one.0 == next.0));
+            let pairs = groups.windows(2);
+            let lags = pairs.filter(|pair| pair[0][0].1.details.named.contains_key("writes"));
+            lags.map(|pair| pair[1].len()).max()
+        };
+        (1..10).filter_map(after_lag).max()
+    };
+    assert_eq!(most_at_once("budget nodes=5"), Some(4));
+    assert_eq!(most_at_once("budget nodes=2"), Some(2));
 }
 
 #[test]
