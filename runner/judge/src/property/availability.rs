@@ -1,8 +1,8 @@
 //! The `available` checker: while a majority of the servers is healthy and connected, writes succeed.
 //!
-//! The time of an outage starts again at each successful write, and whenever a fault begins or ends. Clients
-//! can be stuck at a server that is cut off. So the property fails only once the workload has also tried each
-//! healthy server after the deadline.
+//! The time of an outage starts again at each successful write, and whenever the servers' health changes.
+//! Clients can be stuck at a server that is cut off. So the property fails only once the workload has also
+//! tried each healthy server after the deadline, and is inconclusive if it could not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,8 @@ pub const MAJORITY_EVENT: &str = "chaosrun.majority";
 pub const ATTEMPT_EVENT: &str = "chaosrun.attempt";
 /// The time that the last server has to answer its attempt.
 const ANSWER_NS: u64 = 1_000_000_000;
+/// A workload with the default timeout tries each server and waits for its answer within this time.
+const PROBING_NS: u64 = 4 * ANSWER_NS;
 const MAX_PENDING: usize = 4_096;
 pub(super) const KIND: PropertyKind = PropertyKind::Liveness;
 
@@ -38,11 +40,19 @@ pub(super) struct AvailabilityChecker {
     since_ns: u64,
     /// The first attempt at each healthy server after the deadline.
     late_attempts: BTreeMap<String, u64>,
-    /// The processes that wait for a write.
-    writers: BTreeSet<u64>,
+    /// The processes that wait for a write, and whether that began in the quiet period.
+    writers: BTreeMap<u64, bool>,
     /// The writes that succeeded with a healthy majority, and those of them while a server was not in it.
     served: (u64, u64),
+    /// The longest outage that has ended, and the longest time for which a majority has stayed the same.
+    longest_outage_ns: u64,
+    longest_majority_ns: u64,
+    majority_since_ns: u64,
+    /// The length of the quiet period. An outage could fill it, even if the run ends early without one.
+    quiet_ns: u64,
     is_quiet: bool,
+    /// Whether a write of the quiet period has succeeded, after which the load may end.
+    is_over: bool,
     failure: Option<(u64, String)>,
 }
 
@@ -53,7 +63,10 @@ impl AvailabilityChecker {
             .into_iter()
             .flat_map(|spec| &spec.servers);
         let servers = servers.map(|server| server.node.clone());
-        Self::of_servers(name, workload, servers.collect(), within_ns)
+        Self {
+            quiet_ns: (plan.run.duration_ns).saturating_sub(plan.faults.quiet_from_ns),
+            ..Self::of_servers(name, workload, servers.collect(), within_ns)
+        }
     }
 
     fn of_servers(name: &str, workload: &str, servers: BTreeSet<String>, within_ns: u64) -> Self {
@@ -65,16 +78,65 @@ impl AvailabilityChecker {
             healthy: BTreeSet::new(),
             since_ns: 0,
             late_attempts: BTreeMap::new(),
-            writers: BTreeSet::new(),
+            writers: BTreeMap::new(),
             served: (0, 0),
+            longest_outage_ns: 0,
+            longest_majority_ns: 0,
+            majority_since_ns: 0,
+            quiet_ns: 0,
             is_quiet: false,
+            is_over: false,
             failure: None,
         }
     }
 
     fn restart(&mut self, now_ns: u64) {
+        if !self.healthy.is_empty() {
+            let outage_ns = now_ns.saturating_sub(self.since_ns);
+            self.longest_outage_ns = self.longest_outage_ns.max(outage_ns);
+        }
         self.since_ns = now_ns;
         self.late_attempts.clear();
+    }
+
+    fn set_majority(&mut self, now_ns: u64, healthy: BTreeSet<String>) {
+        self.restart(now_ns);
+        if !self.healthy.is_empty() {
+            let lasted_ns = now_ns.saturating_sub(self.majority_since_ns);
+            self.longest_majority_ns = self.longest_majority_ns.max(lasted_ns);
+        }
+        (self.healthy, self.majority_since_ns) = (healthy, now_ns);
+    }
+
+    /// The result of a complete run without a proven outage.
+    fn result_without_failure(&self) -> CheckResult {
+        let (served, in_faults) = self.served;
+        let promise = human_duration(self.within_ns);
+        let unreached = |reason: String| {
+            let mut result = CheckResult::inconclusive(&self.name, KIND, reason);
+            result.unreached = true;
+            result
+        };
+        if self.longest_outage_ns > self.within_ns.saturating_add(PROBING_NS) {
+            let outage = human_duration(self.longest_outage_ns);
+            let reason = format!(
+                "no write succeeded for {outage} and the promise is {promise}, but the workload did not try \
+                 each healthy server in that time; lower its `timeout`, or raise its `concurrency`"
+            );
+            CheckResult::inconclusive(&self.name, KIND, reason)
+        } else if served == 0 {
+            unreached("no write succeeded while a majority was healthy".to_owned())
+        } else if self.longest_majority_ns <= self.within_ns.saturating_add(ANSWER_NS) {
+            unreached(format!(
+                "no majority stayed healthy for long enough to show an outage of over {promise}; raise \
+                 `quiet`"
+            ))
+        } else {
+            let writes = counted(served, "write", "writes");
+            let reason =
+                format!("a healthy majority took {writes}, {in_faults} while a server was away");
+            CheckResult::pass(&self.name, KIND, reason).with_counts(served, 0)
+        }
     }
 
     fn on_write(&mut self, now_ns: u64) {
@@ -90,16 +152,11 @@ impl Checker for AvailabilityChecker {
     fn observe(&mut self, observation: &Observation<'_>) {
         let now_ns = observation.time_ns;
         match (&observation.kind, observation.node) {
-            // The checks of recovery take over.
-            (ObservationKind::Phase(RunPhase::Quiet), _) => {
-                self.is_quiet = true;
-                self.healthy.clear();
-            }
-            (ObservationKind::Event { name, details }, None)
-                if name == MAJORITY_EVENT && !self.is_quiet =>
-            {
-                self.healthy = &BTreeSet::deserialize(details).unwrap_or_default() & &self.servers;
-                self.restart(now_ns);
+            _ if self.is_over => {}
+            (ObservationKind::Phase(RunPhase::Quiet), _) => self.is_quiet = true,
+            (ObservationKind::Event { name, details }, None) if name == MAJORITY_EVENT => {
+                let majority = BTreeSet::deserialize(details).unwrap_or_default();
+                self.set_majority(now_ns, &majority & &self.servers);
             }
             (ObservationKind::Event { name, details }, Some(WORKLOAD_NODE))
                 if name == ATTEMPT_EVENT =>
@@ -117,14 +174,21 @@ impl Checker for AvailabilityChecker {
             (ObservationKind::History(step), Some(WORKLOAD_NODE))
                 if step.history == self.workload =>
             {
-                let was_writing = self.writers.remove(&step.process);
+                let began_in_quiet = self.writers.remove(&step.process);
                 match step.step {
                     HistoryStepKind::Invoke
                         if step.is_write() && self.writers.len() < MAX_PENDING =>
                     {
-                        self.writers.insert(step.process);
+                        self.writers.insert(step.process, self.is_quiet);
                     }
-                    HistoryStepKind::Ok if was_writing => self.on_write(now_ns),
+                    HistoryStepKind::Ok if let Some(is_last) = began_in_quiet => {
+                        self.on_write(now_ns);
+                        if is_last {
+                            self.longest_majority_ns = self.longest_majority_ns.max(self.quiet_ns);
+                            self.set_majority(now_ns, BTreeSet::new());
+                            self.is_over = true;
+                        }
+                    }
                     _ => {}
                 }
             }
@@ -156,7 +220,7 @@ impl Checker for AvailabilityChecker {
     }
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
-        let (served, in_faults) = self.served;
+        self.set_majority(end.time_ns, BTreeSet::new());
         vec![match (&self.failure, end.cut_short()) {
             (Some((at_ns, reason)), _) => {
                 CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason)
@@ -166,22 +230,7 @@ impl Checker for AvailabilityChecker {
                     .at(*at_ns)
             }
             (None, Some(why)) => CheckResult::inconclusive(&self.name, KIND, why),
-            (None, None) if served == 0 => {
-                let mut result = CheckResult::inconclusive(
-                    &self.name,
-                    KIND,
-                    "no write succeeded while a majority was healthy",
-                );
-                result.unreached = true;
-                result
-            }
-            (None, None) => {
-                let writes = counted(served, "write", "writes");
-                let reason = format!(
-                    "a healthy majority took {writes}, {in_faults} while a server was away"
-                );
-                CheckResult::pass(&self.name, KIND, reason).with_counts(served, 0)
-            }
+            (None, None) => self.result_without_failure(),
         }]
     }
 }
@@ -197,7 +246,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// The verdict with a promise of 2 s, a write at 1 s, and these events at whole seconds.
+    /// The verdict with a promise of 2 s, a write at 1 s, and these events at whole seconds. The run ends a
+    /// second after the last.
     fn verdict(events: &[(u64, &str)]) -> Verdict {
         let servers = ["a", "b", "c"].map(str::to_owned).into();
         let mut checker = AvailabilityChecker::of_servers("available", "w", servers, 2 * SECOND);
@@ -220,6 +270,7 @@ mod tests {
             let (node, kinds) = match what {
                 "majority" => (None, vec![event(MAJORITY_EVENT, json!(["a", "b"]))]),
                 "no majority" => (None, vec![event(MAJORITY_EVENT, Value::Null)]),
+                "quiet" => (None, vec![ObservationKind::Phase(RunPhase::Quiet)]),
                 "write" => (
                     Some(WORKLOAD_NODE),
                     [HistoryStepKind::Invoke, HistoryStepKind::Ok]
@@ -245,8 +296,9 @@ mod tests {
                 });
             }
         }
-        checker.advance(20 * SECOND);
-        checker.finish(&RunEnd::completed(20 * SECOND))[0].verdict
+        let end_ns = (events[events.len() - 1].0 + 1) * SECOND;
+        checker.advance(end_ns);
+        checker.finish(&RunEnd::completed(end_ns))[0].verdict
     }
 
     #[test]
@@ -255,10 +307,23 @@ mod tests {
         for events in [
             &[(2, "a"), (4, "b"), (4, "c")][..],
             &[(3, "a"), (4, "b"), (4, "write")],
-            &[(2, "majority"), (3, "a"), (4, "b")],
-            &[(2, "no majority"), (5, "a"), (5, "b")],
+            &[(2, "majority"), (3, "a"), (5, "b")],
+            &[(4, "no majority"), (7, "a"), (7, "b")],
         ] {
             assert_eq!(verdict(events), Verdict::Pass, "{events:?}");
         }
+    }
+
+    #[test]
+    fn an_outage_counts_until_the_first_write_of_the_quiet_period() {
+        assert_eq!(verdict(&[(2, "quiet"), (3, "a"), (3, "b")]), Verdict::Fail);
+        let recovered = [(4, "quiet"), (4, "write"), (9, "a"), (9, "b")];
+        assert_eq!(verdict(&recovered), Verdict::Pass);
+    }
+
+    #[test]
+    fn an_outage_that_was_not_probed_or_could_not_show_is_inconclusive() {
+        assert_eq!(verdict(&[(8, "write")]), Verdict::Inconclusive);
+        assert_eq!(verdict(&[(3, "no majority")]), Verdict::Inconclusive);
     }
 }

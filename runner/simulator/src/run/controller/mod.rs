@@ -393,7 +393,7 @@ impl<'a> RunController<'a> {
         if self.ready_ns.is_none() || !self.injector.take_change_of_health(self.since_ready()) {
             return;
         }
-        let majority = self.injector.healthy_majority().filter(|_| !self.quiet);
+        let majority = self.injector.healthy_majority();
         self.traffic.set_majority(self.now_ns, majority.is_some());
         if self
             .plan
