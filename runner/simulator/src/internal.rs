@@ -20,6 +20,7 @@ pub use crate::replay::timeline::hits::{StopCause, WriteWatch};
 pub use crate::replay::timeline::observe::SharedProbe;
 pub use crate::replay::timeline::transitions::{ThreadTransition, in_user_mode};
 pub use crate::run::hash_chain::{push_link, same_link};
+pub use crate::run::injector::ledger::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};
 pub use crate::run::injector::permits::{is_search_source, suits_dense_timelines};
 pub use crate::run::logs::captures::MAX_CAPTURE_BYTES;
 pub use crate::run::logs::new_errors::new_errors;

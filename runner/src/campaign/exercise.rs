@@ -1,6 +1,8 @@
 //! Compares what a scenario asked for with what its runs exercised. Runs, sweeps, searches and merges all get
 //! their verdict on that from here. docs/VERDICTS.md has the rules.
 
+mod promises;
+
 use std::collections::BTreeSet;
 
 use chaosrun_simulator::internal::{is_search_source, suits_dense_timelines};
@@ -138,6 +140,8 @@ impl<'a> ExerciseAudit<'a> {
                 .keys()
                 .for_each(|name| audit.action(name));
             audit.histories();
+            audit.promises();
+            audit.lags();
             audit.remarks();
         }
         audit
@@ -242,6 +246,9 @@ impl<'a> ExerciseAudit<'a> {
             .all(|kind| kind.family() == Family::Action)
         {
             // Each action is judged by itself.
+            return;
+        }
+        if promises::is_upgrade(generator) {
             return;
         }
         let mut kinds = generator.kinds.iter();

@@ -85,6 +85,9 @@ faults! { FOUR;
         assert_only_first_prints(&with, &without, "n1 starts old with [data farewell]");
         assert_only_first_prints(&with, &without, "n1 reaches n1 at 10.1.128.1");
     }
+    "heal" => a_heal_restarts_the_program_that_its_fault_killed,
+    r#"at "100ms" { process-kill "n1" name="k" }; at "200ms" { heal fault="k" }"#,
+    |with, without| { assert_only_first_prints(&with, &without, "n1 starts old with [data]"); }
     "join" => a_spare_starts_when_it_joins, r#"at "500ms" { join "extra" }"#,
     |with, without| { assert_only_first_prints(&with, &without, "extra reaches n1"); }
 }

@@ -159,3 +159,14 @@ fn reports_go_through_links_and_to_standard_output() {
     );
     assert!(project.path("link.xml").is_symlink() && read("target.xml").contains("<testsuite"));
 }
+
+#[test]
+fn a_heal_that_ends_nothing_is_inconclusive() {
+    let heal_at = |time: &str| {
+        let faults =
+            format!(r#"at "20ms" {{ kill "bad" name="k" }}; at "{time}" {{ heal fault="k" }}"#);
+        silent_cluster(&faults).run(&[])
+    };
+    heal_at("10ms").exits(INCONCLUSIVE).prints("had no effect");
+    heal_at("30ms").exits(PASSED);
+}

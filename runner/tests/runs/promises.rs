@@ -3,12 +3,12 @@
 use std::fs;
 
 use crate::runs::exploring::chaosrun;
-use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 
-/// Searches one variant of the store. Returns the names of the properties that failed.
-fn search(variant: &str, rounds: &str, code: Option<i32>) -> Vec<String> {
+/// A project whose scenario includes the store with these further `include` keys and blocks.
+fn store(rest: &str) -> Project {
     let project = Project::new(&format!(
-        r#"scenario t schema=1 {{ include "replica.kdl" variant="{variant}"; explore minimize=#false }}"#
+        r#"scenario t schema=1 {{ include "replica.kdl" {rest} }}"#
     ));
     for (name, text) in [
         ("replica.kdl", include_str!("promises/replica.kdl")),
@@ -16,6 +16,12 @@ fn search(variant: &str, rounds: &str, code: Option<i32>) -> Vec<String> {
     ] {
         fs::write(project.path(name), text).unwrap();
     }
+    project
+}
+
+/// Searches one variant of the store. Returns the names of the properties that failed.
+fn search(variant: &str, rounds: &str, code: Option<i32>) -> Vec<String> {
+    let project = store(&format!(r#"variant="{variant}"; explore minimize=#false"#));
     let mut command = chaosrun(&project, &["explore", "test.kdl", "--out", "out"]);
     command.args(["--rounds", rounds, "--stop-after", "1"]);
     let result = project.execute(&mut command);
@@ -96,4 +102,32 @@ fn data_that_a_late_message_loses_is_found() {
 #[ignore = "takes over 10 CPU seconds"]
 fn a_lease_that_drifting_clocks_outlast_is_found() {
     assert_found("lease", &["history: register"]);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_run_says_what_it_has_not_tested() {
+    let run = |blocks: &str| {
+        let rest = format!(
+            r#"variant="sound" without="run,tolerates"; {blocks}; run duration="3s" seed=1"#
+        );
+        store(&rest).run(&[])
+    };
+    run(r#"tolerates { versions "replica" "next" }; faults { budget nodes=0 }"#)
+        .exits(INCONCLUSIVE)
+        .prints("no node was upgraded");
+    run("tolerates new-addresses=#true; faults { budget nodes=0 }")
+        .has_note("no fault has tested `new-addresses`");
+    run(r#"faults { at "1s" { partition isolate="n3" among="n" writes=500000 } }"#)
+        .exits(INCONCLUSIVE)
+        .prints("before 500,000 writes");
+    run(r#"faults { at "0s" { partition isolate="n3" among="n" writes=5 } }"#).exits(PASSED);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_killed_server_restarts_for_the_final_reads() {
+    let rest = r#"variant="sound" without="run,tolerates"
+                  faults { at "1s" { process-kill "n1" } }; run duration="3s" seed=1"#;
+    store(rest).run(&[]).exits(PASSED);
 }

@@ -10,6 +10,7 @@ use super::FaultInjector;
 use super::effect::ResolvedEffect;
 use super::kinds::{ClockEffect, DiskEffect, NetworkEffect, NodeEffect};
 use crate::plan::ModelRule;
+use crate::plan::fault::FaultEffect;
 
 /// Delays up to this long, CPUs down to this fraction of their speed, and this much drift are ordinary
 /// hardware. They cover a varied environment.
@@ -30,7 +31,7 @@ pub(super) struct FaultImpact {
 }
 
 impl FaultImpact {
-    pub fn of(began_ns: u64, effects: &[ResolvedEffect]) -> Self {
+    fn of(began_ns: u64, effects: &[ResolvedEffect]) -> Self {
         let mut impact = Self {
             began_ns,
             ..Self::default()
@@ -51,6 +52,11 @@ impl FaultImpact {
             }
         }
         impact
+    }
+
+    /// Whether all servers stay healthy under it, so that it excuses no outage.
+    const fn is_harmless(&self) -> bool {
+        self.cuts.is_empty() && self.stopped.is_empty() && !self.is_gray
     }
 }
 
@@ -83,7 +89,7 @@ fn is_mild(effect: &ResolvedEffect) -> bool {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct HealthHistory {
-    /// How often a fault other than an action has begun or ended.
+    /// How often a fault other than an action or a harmless one has begun or ended.
     pub transitions: u64,
     /// The links that work again, each with the time until which TCP may still be backing off on it.
     healed_cuts: Vec<(u64, LinkFault)>,
@@ -92,8 +98,20 @@ pub(super) struct HealthHistory {
 }
 
 impl HealthHistory {
+    pub fn on_fault_begin(
+        &mut self,
+        now_ns: u64,
+        fault: &FaultEffect,
+        effects: &[ResolvedEffect],
+    ) -> FaultImpact {
+        let impact = FaultImpact::of(now_ns, effects);
+        self.transitions +=
+            u64::from(!matches!(fault, FaultEffect::Action(_)) && !impact.is_harmless());
+        impact
+    }
+
     pub fn on_fault_end(&mut self, now_ns: u64, impact: FaultImpact) {
-        self.transitions += 1;
+        self.transitions += u64::from(!impact.is_harmless());
         let until_ns = now_ns.saturating_add(now_ns.saturating_sub(impact.began_ns));
         self.healed_cuts.retain(|(until_ns, _)| *until_ns > now_ns);
         self.healed_cuts

@@ -15,6 +15,13 @@ use super::effect::ResolvedEffect;
 use super::kinds::{DiskEffect, NetworkEffect, NodeEffect, OperationFault};
 use crate::outcome::exercise::{ExerciseAccount, FaultCounts};
 
+/// The unit of the effect of an upgrade or a rollback.
+pub const UPGRADED_NODES: &str = "nodes upgraded";
+/// The unit of the effect of a reboot with another address.
+pub const MOVED_NODES: &str = "nodes given a new address";
+/// The unit of the effect of a fault that has lasted for all of its `writes`.
+pub const COMPLETED_LAGS: &str = "write counts reached";
+
 /// The counters that show one effect of a fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum EffectGauge {
@@ -214,6 +221,13 @@ impl FaultLedger {
         self.account.count_site(&site.to_string(), 1);
     }
 
+    /// Adds one to the size of a fault's effects.
+    pub(super) fn add_effect(&mut self, source: &str, kind: &str, unit: &str) {
+        let effects = &mut counts(&mut self.account, source, kind).effects;
+        let total = effects.entry(unit.to_owned()).or_default();
+        *total = total.saturating_add(1);
+    }
+
     pub(super) fn count_skipped(&mut self, source: &str, kind: &str) {
         let counts = counts(&mut self.account, source, kind);
         counts.skipped = counts.skipped.saturating_add(1);
@@ -260,6 +274,19 @@ impl FaultLedger {
     pub(super) fn begin(&mut self, id: u64, source: &str, kind: &str, effects: &[ResolvedEffect]) {
         if let [ResolvedEffect::Action(_), ..] = effects {
             return;
+        }
+        for effect in effects {
+            match effect {
+                ResolvedEffect::Node(NodeEffect::Reset { guest: Some(_), .. }) => {
+                    self.add_effect(source, kind, UPGRADED_NODES);
+                }
+                ResolvedEffect::Node(NodeEffect::Reset {
+                    new_address: true, ..
+                }) => {
+                    self.add_effect(source, kind, MOVED_NODES);
+                }
+                _ => {}
+            }
         }
         let gauges: Option<Vec<_>> = effects.iter().map(EffectGauge::of).collect();
         let Some(gauges) = gauges.filter(|gauges| !gauges.is_empty()) else {

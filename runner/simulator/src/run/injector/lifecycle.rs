@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::ENVIRONMENT;
 use super::calls::BARE_STOP;
 use super::control::NodeControl;
-use super::health::FaultImpact;
 use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
@@ -126,7 +125,7 @@ impl FaultInjector<'_> {
         self.note_trapped_call(&mut event);
         self.note_role(&mut event);
         self.begin_surge(at, id, spec.surge, &mut event);
-        self.health.transitions += u64::from(!matches!(action, FaultEffect::Action(_)));
+        let impact = self.health.on_fault_begin(at, action, &prepared.effects);
         let (record, fault) = (self.control.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
         self.note_new_write(id, source, action);
@@ -137,6 +136,7 @@ impl FaultInjector<'_> {
         self.control
             .ledger
             .begin(id, source, &event.name, &prepared.effects);
+        self.note_for_heal(id, source, &prepared.effects);
         self.maybe_start_storm(at, &prepared);
         let missed = prepared.missed;
         if uses_budget(source) && !matches!(action, FaultEffect::Action(_)) {
@@ -151,7 +151,7 @@ impl FaultInjector<'_> {
                 undo: Vec::new(),
                 has_burst,
                 has_surge: spec.surge.is_some(),
-                impact: FaultImpact::of(at, &prepared.effects),
+                impact,
             },
         );
         self.track_exec_fault(action, &prepared.targets);

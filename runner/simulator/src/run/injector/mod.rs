@@ -35,10 +35,11 @@ mod effect;
 mod environment;
 mod exhaustive;
 mod generator;
+mod heal;
 mod health;
 mod init_requests;
 mod kinds;
-mod ledger;
+pub(crate) mod ledger;
 mod lifecycle;
 mod membership;
 mod nearby;
@@ -398,8 +399,10 @@ impl<'p> FaultInjector<'p> {
             self.control.record_skipped(&fault.name, &fault.action);
         }
         self.heal_all(at);
-        (0..self.plan.nodes.len()).for_each(|node| self.control.join(node));
-        self.health.transitions += 1;
+        for node in 0..self.plan.nodes.len() {
+            self.health.transitions += u64::from(self.control.nodes.awaits_join(node));
+            self.control.join(node);
+        }
         self.ambush = AmbushState::default();
         self.sequence = SequenceState::default();
         self.stop_dense();

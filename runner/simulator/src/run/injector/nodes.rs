@@ -13,6 +13,10 @@ use crate::plan::Plan;
 pub(super) struct NodeFaultState {
     /// Whether a fault has killed the node.
     pub down: bool,
+    /// The name of the last fault that has done so.
+    pub killed_by: Option<String>,
+    /// The programs that were killed without `restart-after` and are still down, each with its fault's name.
+    pub killed_programs: BTreeMap<String, String>,
     /// Whether the node stopped by itself. Most faults skip it until it starts again.
     pub ended: bool,
     /// How often the node has been restarted.
@@ -98,6 +102,10 @@ impl NodeFaultState {
         skews.fold(self.jumped_ns, i64::saturating_add)
     }
 
+    pub fn is_kept_down_by(&self, fault: &str) -> bool {
+        self.down && self.killed_by.as_deref() == Some(fault)
+    }
+
     pub fn expect_restart(&mut self) {
         self.is_ready = self.is_ready.map(|_| false);
     }
@@ -115,6 +123,7 @@ impl NodeFaultState {
             self.membership = Membership::Spare;
         }
         self.casualties.clear();
+        self.killed_programs.clear();
         self.is_wrecked = false;
     }
 

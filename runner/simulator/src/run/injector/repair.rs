@@ -50,6 +50,12 @@ impl FaultInjector<'_> {
             let request = self.control.run_built_in(node, CHECK_DISKS, Vec::new());
             self.control.nodes.get_mut(node).disk_check = Some(request);
         }
+        // A workload's final reads need every server.
+        if self.index.has_workloads() && self.plan.has(ModelRule::DistributedFaults) {
+            let status = self.control.nodes.get_mut(node);
+            let killed = std::mem::take(&mut status.killed_programs);
+            status.casualties.extend(killed.into_keys());
+        }
         self.control.restart_casualties(node);
         if self.index.checks_services() {
             self.control.run_built_in(node, WATCH_HEALTH, Vec::new());
@@ -92,6 +98,7 @@ impl FaultInjector<'_> {
         let (process, exit, by_fault) = match report {
             InitObservation::Started { process, .. } => {
                 status.casualties.remove(process);
+                status.killed_programs.remove(process);
                 return;
             }
             InitObservation::Ended {
@@ -156,16 +163,17 @@ impl NodeControl<'_> {
         let mut casualties = std::mem::take(&mut status.casualties);
         casualties.retain(|process| status.revived.insert(process.clone()));
         for process in casualties {
-            let process = Some(process);
-            self.send_to_init(
-                node,
-                GuestAction::ProcessRestart {
-                    process,
-                    restart_after_ns: 0,
-                    grace_ns: 0,
-                    signal: 0,
-                },
-            );
+            self.restart_program(node, process);
         }
+    }
+
+    pub(super) fn restart_program(&mut self, node: usize, process: String) {
+        let restart = GuestAction::ProcessRestart {
+            process: Some(process),
+            restart_after_ns: 0,
+            grace_ns: 0,
+            signal: 0,
+        };
+        self.send_to_init(node, restart);
     }
 }

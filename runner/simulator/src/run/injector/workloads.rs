@@ -9,6 +9,7 @@ use chaosrun_protocol::node::BIN;
 use super::FaultInjector;
 use super::control::NodeControl;
 use super::dense::WARM_UP_NS;
+use super::ledger::COMPLETED_LAGS;
 use super::queue::ScheduledEvent;
 use crate::outcome::event::InjectedFault;
 use crate::plan::fault::WriteSurge;
@@ -72,9 +73,13 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn count_writes(&mut self, at: u64, id: u64, total: u64) {
+        let Some(fault) = self.active.get(&id) else {
+            return;
+        };
         if self.acknowledgements.count >= total {
+            (self.control.ledger).add_effect(&fault.source, &fault.event.name, COMPLETED_LAGS);
             self.end_fault(at, id);
-        } else if self.active.contains_key(&id) {
+        } else {
             self.queue.add(
                 at + COUNT_EVERY_NS,
                 ScheduledEvent::CountWrites { id, total },

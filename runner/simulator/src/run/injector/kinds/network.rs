@@ -274,20 +274,7 @@ impl FaultInjector<'_> {
                 Some(UndoStep::Network(NetworkUndo { id, network }))
             }
             NetworkEffect::EndFault(name) => {
-                let named = self
-                    .active
-                    .iter_mut()
-                    .filter(|(_, fault)| fault.source == name && !fault.undo.is_empty());
-                let ids = Vec::from_iter(named.map(|(id, fault)| {
-                    fault
-                        .event
-                        .details
-                        .named
-                        .insert("healed".to_owned(), true.into());
-                    *id
-                }));
-                ids.into_iter()
-                    .for_each(|id| self.end_fault(self.control.now, id));
+                self.heal_by_name(&name);
                 None
             }
             NetworkEffect::Heal { networks } => {

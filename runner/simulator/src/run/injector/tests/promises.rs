@@ -152,3 +152,27 @@ fn a_fault_waits_until_its_role_has_a_holder() {
     print(&mut injector, Some(2 * S), 3, "promoted");
     assert_eq!(begun(injector.advance(2 * S)), [r#"kill "n4""#]);
 }
+
+#[test]
+fn a_heal_restarts_only_the_nodes_that_its_fault_has_killed() {
+    let plan = plan(
+        r#"at "1s" { kill "n1" restart-after="9s" name="first"; kill "n2" }
+           at "2s" { heal fault="first" }"#,
+    );
+    let mut starts = commands(&play(&plan, 1));
+    starts.retain(|(at, it)| *at < 20 * S && matches!(it, WorldCommand::Start { .. }));
+    assert_eq!(starts, [(2 * S, WorldCommand::Start { node: 0 })]);
+}
+
+#[test]
+fn a_harmless_fault_does_not_change_the_servers_health() {
+    let is_change = |by: &str| {
+        let faults = format!(r#"at "1s" {{ latency by="{by}" for="1s" }}"#);
+        let plan = plan_beside(r#"workload "set" client="redis" on="n""#, &faults);
+        let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+        injector.take_change_of_health(0);
+        injector.advance(3 * S);
+        injector.take_change_of_health(3 * S)
+    };
+    assert!(is_change("51ms") && !is_change("50ms"));
+}
