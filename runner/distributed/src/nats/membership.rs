@@ -113,6 +113,7 @@ impl CampaignMembership {
             }
         });
         let mut tasks = JoinSet::new();
+        tasks.spawn(self.clone().watch_consumer());
         let mut ticks = interval(self.lease / TICKS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -140,6 +141,19 @@ impl CampaignMembership {
                     }
                 }
             });
+        }
+    }
+
+    /// Fails once this worker's consumer is gone. The server does not report that, and the worker would keep
+    /// offering its slots although no job can reach it.
+    async fn watch_consumer(self) -> NatsResult {
+        let name = self.shared.identity.id.to_string();
+        loop {
+            sleep(self.lease / 2).await;
+            // Other errors only show a slow server, which is no reason to abort transfers.
+            if let Err(NatsFault::Missing) = self.campaign.check_consumer(&name).await {
+                return Err(NatsFault::Missing);
+            }
         }
     }
 

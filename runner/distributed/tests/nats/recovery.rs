@@ -138,3 +138,19 @@ fn deleted_streams_are_recreated() {
         campaign.run(&[10]);
     }
 }
+
+#[test]
+#[ignore = "merge: needs nats-server"]
+fn a_worker_recreates_its_deleted_consumer() {
+    let server = NatsProcess::start(JETSTREAM);
+    let campaign = NatsCampaign::start(&server.url(), 2 * SHORT);
+    let _worker = echo(worker(&server.url(), "w"));
+    campaign.run(&[10]);
+    let queue = format!("QUEUE_chaosrun_{}", server.campaign_id());
+    let names = server.request(&format!("$JS.API.CONSUMER.NAMES.{queue}"), "");
+    let mut names = names["consumers"].as_array().unwrap().iter();
+    let name = names.find(|name| *name != "results").unwrap();
+    let delete = format!("$JS.API.CONSUMER.DELETE.{queue}.{}", name.as_str().unwrap());
+    assert_eq!(server.request(&delete, "")["success"], true);
+    campaign.run(&[10]);
+}
