@@ -7,7 +7,7 @@ use chaosrun_chance::Chance;
 use super::CompiledPlan;
 use super::fault::{
     FaultEffect, FaultTarget, FaultTrigger, NetworkAction, NodePick, PartitionLayout,
-    ScheduledFaults,
+    ScheduledFaults, TriggerSignal,
 };
 use super::model::{
     Artifact, DEFAULT_DATE_NS, DiskSource, DurationRange, FaultLayer, InterleaveSpec, NodeSpec,
@@ -263,7 +263,7 @@ fn network(network: &super::model::NetworkSpec) -> String {
     out
 }
 
-fn scheduled(scheduled: &ScheduledFaults) -> String {
+fn trigger(scheduled: &ScheduledFaults) -> String {
     let when = match &scheduled.trigger {
         FaultTrigger::At { at_ns } => format!("at {}", duration(*at_ns)),
         FaultTrigger::Every {
@@ -303,10 +303,31 @@ fn scheduled(scheduled: &ScheduledFaults) -> String {
                 call.on
             )
         }
-        FaultTrigger::After { on, delay, .. } => {
-            format!("{} after an event on {on}", range(*delay))
+        FaultTrigger::After {
+            signal, on, delay, ..
+        } => {
+            let cause = match (signal, &scheduled.follows) {
+                (TriggerSignal::Followed, Some(name)) => format!("{name} has begun"),
+                (TriggerSignal::Role { name }, _) => format!("a node becomes {name}"),
+                _ => format!("an event on {on}"),
+            };
+            format!("{} after {cause}", range(*delay))
         }
     };
+    match (&scheduled.trigger, &scheduled.follows) {
+        (
+            FaultTrigger::After {
+                signal: TriggerSignal::Followed,
+                ..
+            },
+            _,
+        )
+        | (_, None) => when,
+        (_, Some(name)) => format!("{when}, once {name} has begun"),
+    }
+}
+
+fn scheduled(scheduled: &ScheduledFaults) -> String {
     let what: Vec<String> = scheduled
         .faults
         .iter()
@@ -328,7 +349,7 @@ fn scheduled(scheduled: &ScheduledFaults) -> String {
             format!("{name}{sides}{lasts}")
         })
         .collect();
-    format!("{when}: {}", what.join("; "))
+    format!("{}: {}", trigger(scheduled), what.join("; "))
 }
 
 #[cfg(test)]

@@ -2,20 +2,24 @@
 
 use std::path::Path;
 
-use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::{CompiledPlan, Plan};
 use chaosrun_language::scenario::load_text;
 use chaosrun_language::scenario::source::ScenarioSyntax;
 
-fn compile(body: &str) -> (Vec<Plan>, String) {
+pub fn compile_whole(body: &str) -> (Vec<CompiledPlan>, String) {
     let text = format!(
         "scenario s schema=1 {{\nguest db image=db.tar\nnode n replicas=3 {{ guest db }}\n{body}\n}}"
     );
-    let (plans, messages) = super::plan(&mut load_text(
+    super::plan(&mut load_text(
         &text,
         ScenarioSyntax::Kdl,
         "s.kdl",
         Path::new(""),
-    ));
+    ))
+}
+
+fn compile(body: &str) -> (Vec<Plan>, String) {
+    let (plans, messages) = compile_whole(body);
     (
         plans.into_iter().map(|compiled| compiled.plan).collect(),
         messages,

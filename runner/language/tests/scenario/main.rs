@@ -9,6 +9,7 @@ mod golden;
 mod kdl;
 mod keys;
 mod misleading;
+mod promises;
 mod random;
 mod reference;
 mod scale;

@@ -14,7 +14,7 @@ use crate::plan::fault::{
 };
 use crate::plan::model::DurationRange;
 use crate::plan::workload::{RECOVERY_NS, SYSTEM_NODES};
-use crate::scenario::block::{BlockField, ScenarioBlock};
+use crate::scenario::block::{BlockField, FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
@@ -114,16 +114,8 @@ impl Lowerer<'_> {
         let (mut names, mut schedule, mut timed_faults) =
             (UniqueNames::default(), Vec::new(), Vec::new());
         let mut explicit: BTreeMap<String, Span> = BTreeMap::new();
-        for field in &block.fields {
-            let crate::scenario::block::FieldValue::Block(trigger_block) = &field.value.value
-            else {
-                continue;
-            };
-            // These are lowered separately.
-            if matches!(field.key.name, "budget" | "random" | "variations") {
-                continue;
-            }
-            let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, window) else {
+        for (key, trigger_block) in triggers(block) {
+            let Some((trigger, label)) = self.trigger(key, trigger_block, window) else {
                 continue;
             };
             self.live.has_firing_node =
@@ -131,7 +123,7 @@ impl Lowerer<'_> {
             let faults = self.actions(trigger_block, &label, &mut names, &mut explicit);
             self.live.has_firing_node = false;
             if faults.is_empty() {
-                self.report_empty_trigger(field.key.name, trigger_block);
+                self.report_empty_trigger(key, trigger_block);
                 continue;
             }
             if let FaultTrigger::At { at_ns } = trigger {
@@ -169,7 +161,7 @@ impl Lowerer<'_> {
                 follows: self.fault_reference(trigger_block, "follows"),
             });
         }
-        self.check_fault_references(&explicit);
+        self.check_fault_references(block);
         (schedule, timed_faults)
     }
 
@@ -547,7 +539,7 @@ impl Lowerer<'_> {
         for kind in FaultKind::ALL {
             let fields: Vec<&BlockField> = block.all(kind.name()).collect();
             for field in fields {
-                let crate::scenario::block::FieldValue::Block(fault) = &field.value.value else {
+                let FieldValue::Block(fault) = &field.value.value else {
                     continue;
                 };
                 let Some(action) = FaultEffect::lower(*kind, self, fault) else {
@@ -583,6 +575,16 @@ impl Lowerer<'_> {
         }
         out
     }
+}
+
+/// The triggers of a `faults` block, with their keys.
+pub(super) fn triggers(faults: &ScenarioBlock) -> impl Iterator<Item = (&str, &ScenarioBlock)> {
+    let fields = faults.fields.iter();
+    fields.filter_map(|field| match (field.key.name, &field.value.value) {
+        ("budget" | "random" | "variations", _) => None,
+        (key, FieldValue::Block(trigger)) => Some((key, &**trigger)),
+        _ => None,
+    })
 }
 
 /// The earliest time at which a trigger can fire.

@@ -1,7 +1,8 @@
 //! Lowering of what faults refer to at run time: roles, the node that fired a trigger, and other faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::fault::triggers;
 use super::{Lowerer, clip};
 use crate::plan::ModelRule;
 use crate::plan::fault::{FOLLOWER_SET, LEADER, LiveSet, RoleEvidence, RoleSpec, TriggerSignal};
@@ -9,6 +10,7 @@ use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
+use crate::scenario::vocab::FaultKind;
 
 const TRIGGERED: &str = "triggered";
 
@@ -167,11 +169,36 @@ impl Lowerer<'_> {
         Some(name.value.to_owned())
     }
 
-    pub(super) fn check_fault_references(&mut self, names: &BTreeMap<String, Span>) {
-        let known = Vec::from_iter(names.keys().map(String::as_str));
+    /// Reads the names from the text, so that a fault with an error is not also reported as unknown.
+    pub(super) fn check_fault_references(&mut self, faults: &ScenarioBlock) {
+        let mut followed = BTreeMap::new();
+        for (_, trigger) in triggers(faults) {
+            let blocks = (FaultKind::ALL.iter()).flat_map(|kind| trigger.blocks(kind.name()));
+            for name in blocks.filter_map(|fault| fault.text("name")) {
+                followed.insert(name, trigger.spanned_text("follows"));
+            }
+        }
+        let known = Vec::from_iter(followed.keys().copied());
         for name in std::mem::take(&mut self.live.references) {
-            if !names.contains_key(&name.value) {
+            if !followed.contains_key(&*name.value) {
                 self.report_undefined("named fault", &name.value, name.span, &known, None);
+            }
+        }
+        self.reject_circular_steps(followed);
+    }
+
+    /// Reports faults that wait for themselves, given what each named fault follows.
+    fn reject_circular_steps(&mut self, mut followed: BTreeMap<&str, Option<Spanned<&str>>>) {
+        while let Some((first, mut next)) = followed.pop_first() {
+            let mut chain = BTreeSet::from([first]);
+            while let Some(name) = next {
+                if !chain.insert(name.value) {
+                    let title = format!("`{}` can never begin", clip(name.value));
+                    let diag = Diag::error(codes::CONFLICTING_KEYS, title)
+                        .label(name.span, "makes the fault wait for itself");
+                    self.push(diag.help("start the steps with a trigger that has no `follows`"));
+                }
+                next = followed.remove(name.value).flatten();
             }
         }
     }

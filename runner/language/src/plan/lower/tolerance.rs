@@ -80,6 +80,13 @@ impl Lowerer<'_> {
     /// Fills in the limits that the scenario's own `budget` leaves open.
     pub(super) fn limit_to_tolerance(&mut self, body: &ScenarioBlock, budget: &mut FaultBudget) {
         self.require_for_keys(ModelRule::Tolerances, body, &["tolerates"]);
+        if let Some(block) = body.block("tolerates")
+            && block.amount("outage") == Some(0)
+        {
+            let diag = Diag::error(codes::OUT_OF_RANGE, "`outage` must be more than zero")
+                .label(block.span_of("outage"), "no workload can check this");
+            self.push(diag.help("write the time that the system may need for a failover"));
+        }
         if let Some(block) = body
             .block("tolerates")
             .filter(|_| self.members(SYSTEM_NODES).len() < 3)
@@ -231,6 +238,12 @@ impl Lowerer<'_> {
             self.push(diag.help("write `versions \"old\" \"new\"`"));
             return None;
         };
+        if old.value == new.value {
+            let diag = Diag::error(codes::BAD_VALUE, "`versions` names the same guest twice")
+                .label(new.span, "no other version");
+            self.push(diag.help("declare a second guest with the new version"));
+            return None;
+        }
         let on = self.intern_set(format!("nodes of {}", old.value), || members);
         let new = self.upgrade(Spanned::new(&*new.value, new.span), &on)?;
         Some((
