@@ -192,7 +192,8 @@ impl CheckResult {
 
     /// Records that the check let `count` things go, such as writes that no read covered.
     #[must_use]
-    pub(super) fn excusing(self, what: &str, count: u64) -> Self {
+    #[doc(hidden)]
+    pub fn excusing(self, what: &str, count: u64) -> Self {
         match count {
             0 => self,
             _ => self.evidence(&format!("{EXCUSE_LABEL}{what}"), count.to_string()),

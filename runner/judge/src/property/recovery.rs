@@ -130,7 +130,7 @@ impl RecoveryChecker {
                 let why = "too few writes succeeded before the quiet period to measure their speed";
                 let mut result = CheckResult::inconclusive(&self.name, kind(self.goal), why);
                 result.unreached = true;
-                return result;
+                return result.excusing("timelines with too few writes to measure", 1);
             }
             RecoveryGoal::ThroughputReturns => self.status.throughput.to_string(),
             RecoveryGoal::FinalRead => format!("read back {keys}"),
@@ -280,11 +280,8 @@ mod tests {
     use super::*;
     use crate::outcome::Verdict;
 
-    fn verdict(check: Value, seconds: u64) -> Verdict {
-        let mut checker =
-            RecoveryChecker::new("consistent", "set", RecoveryGoal::ServersConsistent);
-        let details =
-            json!({"workload": "set", "writes_resumed": true, "keys_read": 1, "check": check});
+    fn result(goal: RecoveryGoal, details: Value, seconds: u64) -> CheckResult {
+        let mut checker = RecoveryChecker::new("recovery", "set", goal);
         let event = ObservationKind::Event {
             name: WORKLOAD_EVENT.to_owned(),
             details,
@@ -298,7 +295,27 @@ mod tests {
                 kind,
             });
         }
-        checker.finish(&RunEnd::completed(seconds * 1_000_000_000))[0].verdict
+        checker
+            .finish(&RunEnd::completed(seconds * 1_000_000_000))
+            .remove(0)
+    }
+
+    fn verdict(check: Value, seconds: u64) -> Verdict {
+        let details =
+            json!({"workload": "set", "writes_resumed": true, "keys_read": 1, "check": check});
+        result(RecoveryGoal::ServersConsistent, details, seconds).verdict
+    }
+
+    #[test]
+    fn a_throughput_that_was_never_measured_is_excused_as_such() {
+        let details =
+            json!({"workload": "set", "writes_resumed": true, "throughput": {"is_back": true}});
+        let result = result(RecoveryGoal::ThroughputReturns, details, 10);
+        assert_eq!(result.verdict, Verdict::Inconclusive);
+        assert_eq!(
+            Vec::from_iter(result.excuses()),
+            [("timelines with too few writes to measure", 1)]
+        );
     }
 
     #[test]

@@ -85,6 +85,9 @@ impl NodeControl<'_> {
                 );
                 (result.verdict, result.failure, result.unreached) =
                     (Verdict::Inconclusive, None, true);
+                *result = result
+                    .clone()
+                    .excusing("timelines with a damaged file system", 1);
             }
         }
         if explains_any { wrecked } else { Vec::new() }

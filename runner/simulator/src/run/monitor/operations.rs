@@ -158,10 +158,6 @@ impl OperationMonitor {
             account.recovery_due = 1;
             account.recovery_checked = undecided_recovery(plan, results).next().is_none().into();
         }
-        for result in undecided_recovery(plan, results).filter(|result| result.unreached) {
-            let excuse = ("timelines with a damaged file system".to_owned(), 1);
-            account.excuses.insert(result.name.clone(), [excuse].into());
-        }
         for result in results {
             let excuses: BTreeMap<_, _> = result
                 .excuses()
