@@ -230,7 +230,7 @@ fn mariadb_loses_updates_at_repeatable_read() {
 #[test]
 #[ignore = "takes minutes"]
 fn hashicorp_raft_diverges_after_a_heartbeat_of_a_new_term() {
-    assert_published("hashicorp-raft-695", "✗ replicas-agree");
+    assert_published("hashicorp-raft-695", "is missing from a later read");
 }
 
 #[test]
