@@ -275,6 +275,16 @@ fn mariadb_loses_a_table_definition_unless_its_directory_is_synced() {
     );
 }
 
+#[test]
+#[ignore = "takes minutes"]
+fn etcd_loses_a_received_snapshot_unless_its_directory_is_synced() {
+    assert_told_apart(
+        "found/etcd-snapshot",
+        ["synced-directories", "affected"],
+        "is missing from a later read",
+    );
+}
+
 /// Servers that the scenarios install with micromamba.
 mod conda {
     use super::*;
