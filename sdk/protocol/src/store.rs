@@ -6,6 +6,17 @@ use alloc::vec::Vec;
 /// `/dev/stdout`, and the host tells it from the pipes of a pipeline, which have the mode `0o600`.
 pub const OUTPUT_PIPE_MODE: u32 = 0o666;
 
+/// The directories whose files no program may expect to survive a reboot.
+pub const VOLATILE_DIRECTORIES: [&str; 7] = [
+    "/tmp",
+    "/run",
+    "/var/run",
+    "/var/lock",
+    "/dev",
+    "/proc",
+    "/sys",
+];
+
 /// A write that the machine applies to a disk before the guest's next instruction. It is the payload of an
 /// [`Op::Send`](crate::port::Op::Send).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +71,9 @@ pub enum StoreCanary {
     Removal,
     /// They all become empty.
     Truncation,
+    /// They stay, but the temporary files of the commands are removed as by a reboot. The check must not need
+    /// them, so this is not among [`Self::ALL`].
+    Reboot,
 }
 
 impl StoreCanary {
@@ -85,6 +99,7 @@ impl StoreCanary {
     pub fn from_number(number: u64) -> Option<Self> {
         Self::ALL
             .into_iter()
+            .chain([Self::Reboot])
             .find(|canary| canary.number() == number)
     }
 }

@@ -179,6 +179,17 @@ rules! {
         /// Drawn partitions may be partial, and drawn restarts of processes graceful. A `random` block
         /// without `for` allows faults that last until the system reacts.
         DistributedFaults,
+        /// A call's [file](CALLS.md#files) is the one that the kernel uses, and not the path that opened it.
+        KernelFiles,
+        /// The [calls](CALLS.md#calls) `open`, `metadata`, `store` and `partial-write` are traced, and so are
+        /// clones and `mknod`.
+        AllFileChanges,
+        /// `short` ends a read or write at a page boundary, and fails its retry. There are more
+        /// [errors](CALLS.md#errors), among them `full`, and crash tests choose those that fit a call.
+        PageErrors,
+        /// The driver of a store uses all disks of its node, and restarts the store after an error before it
+        /// evicts the page cache.
+        StoreDirectories,
     }
 }
 

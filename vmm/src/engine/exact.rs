@@ -208,6 +208,10 @@ impl Engine for ExactEngine {
         self.code.watch_edges(edges);
     }
 
+    fn guard_stores(&mut self, vcpu: u32, ranges: Vec<std::ops::Range<u64>>) {
+        self.cpu_mut(vcpu).guard_stores(ranges);
+    }
+
     fn halt(&mut self, vcpu: u32) {
         self.cpu_mut(vcpu).halt();
     }

@@ -337,6 +337,12 @@ pub trait Engine: Send {
         let _ = edges;
     }
 
+    /// Makes the next [`Self::run`] stop and report to the bus before a user-mode store to these addresses.
+    #[doc(hidden)]
+    fn guard_stores(&mut self, vcpu: u32, ranges: Vec<std::ops::Range<u64>>) {
+        let _ = (vcpu, ranges);
+    }
+
     /// Halts a running `vcpu` until its next interrupt.
     #[doc(hidden)]
     fn halt(&mut self, vcpu: u32) {

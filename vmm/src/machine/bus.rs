@@ -113,6 +113,14 @@ impl Bus for MachinePlatform {
         }
     }
 
+    fn guarded_store(&mut self, at: &mut BusAccess, user: &UserContext<'_>, address: u64) {
+        let now = self.access_time(at);
+        let tracer = self.tracer.as_mut();
+        if tracer.is_some_and(|tracer| tracer.on_store(at.vcpu, user, address, now)) {
+            self.probe_store(at, user, address);
+        }
+    }
+
     fn watched_edge(&mut self, at: &mut BusAccess, user: &UserContext<'_>, edge: u32) {
         let now = self.access_time(at);
         if let Some(tracer) = &mut self.tracer {

@@ -10,7 +10,6 @@ use chaosrun_x86::{CpuState, PAGE_SIZE, WatchSet};
 use super::vm::Machine;
 use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
-use crate::ram::map::{HIGH_RAM_START, LOW_RAM_MAX};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
 
@@ -222,10 +221,9 @@ impl Machine {
             return Vec::new();
         }
         let plain = |entry: &[u8; 8]| u64::from_le_bytes(*entry) & !USED;
-        let low = self.ram.size().min(LOW_RAM_MAX);
-        let high = HIGH_RAM_START..HIGH_RAM_START + self.ram.size() - low;
-        let tables = (0..low).step_by(4096).chain(high.step_by(4096));
-        tables
+        self.ram
+            .used_pages()
+            .into_iter()
             .filter(|table| {
                 half(*table, &mut other) && {
                     let pairs = own.as_chunks().0.iter().zip(other.as_chunks().0);

@@ -171,6 +171,8 @@ pub(super) struct MachinePlatform {
     pub probe: Option<Arc<AttachedProbe>>,
     /// The registers that the probe has given a system call, until the vCPU has stopped.
     pub edited_call: Option<[u64; 16]>,
+    /// Likewise, the page table, address and bytes of its write to the thread's memory.
+    pub probe_write: Option<(u64, u64, Vec<u8>)>,
 }
 
 impl MachinePlatform {
@@ -197,6 +199,7 @@ impl MachinePlatform {
             tracer: None,
             probe: None,
             edited_call: None,
+            probe_write: None,
         }
     }
 

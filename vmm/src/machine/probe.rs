@@ -40,6 +40,16 @@ pub trait MachineProbe: Send {
         false
     }
 
+    /// Whether to call [`Self::on_store`], which makes such stores thousands of times slower.
+    #[doc(hidden)]
+    fn watches_stores(&self) -> bool {
+        false
+    }
+
+    /// A thread is about to store to a mapped file on a disk. Changes to its registers have no effect.
+    #[doc(hidden)]
+    fn on_store(&mut self, _: &ProbedThread<'_>) {}
+
     /// The maximum length of the next slice.
     fn max_instructions(&self) -> u64 {
         u64::MAX
@@ -90,6 +100,9 @@ pub struct ProbedThread<'a> {
     pub rip: u64,
     /// Its page table.
     pub cr3: u64,
+    /// An address and bytes to write there, before the kernel executes the call.
+    #[doc(hidden)]
+    pub write: Option<(u64, Vec<u8>)>,
     memory: &'a CpuMemory,
 }
 
@@ -111,12 +124,38 @@ pub(crate) struct AttachedProbe {
 }
 
 impl AttachedProbe {
+    pub fn watches_stores(&self) -> bool {
+        self.lock().watches_stores()
+    }
+
     fn lock(&self) -> MutexGuard<'_, dyn MachineProbe + 'static> {
         self.probe.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl MachinePlatform {
+    pub(super) fn probe_store(&mut self, at: &BusAccess, user: &UserContext<'_>, address: u64) {
+        let now = self.access_time(at);
+        if let Some(attached) = self.probe.as_ref().filter(|it| it.watches_stores())
+            && let Some(identity) = self
+                .tracer
+                .as_mut()
+                .and_then(|it| it.identify_store(user, address))
+        {
+            attached.lock().on_store(&ProbedThread {
+                is_call: false,
+                at_ns: (attached.world_ns)(now),
+                vcpu: at.vcpu,
+                identity,
+                regs: *user.regs,
+                rip: user.rip,
+                cr3: user.cr3,
+                write: None,
+                memory: user.memory,
+            });
+        }
+    }
+
     /// Reports a transition, and returns the registers and RIP that the probe has left.
     #[cold]
     pub(super) fn probe_transition(
@@ -139,9 +178,13 @@ impl MachinePlatform {
             regs: *user.regs,
             rip: user.rip,
             cr3: user.cr3,
+            write: None,
             memory: user.memory,
         };
         probe.on_transition(&mut thread);
+        if let Some((address, bytes)) = thread.write {
+            (self.probe_write, at.stop) = (Some((user.cr3, address, bytes)), true);
+        }
         Some((thread.regs, thread.rip))
     }
 }
@@ -198,6 +241,10 @@ impl Machine {
         timeslice.budget = timeslice.budget.min(probe.max_instructions());
         drop(probe);
         self.run_timeslice(timeslice, deadline, until)?;
+        if let Some((cr3, address, bytes)) = self.platform.probe_write.take() {
+            // If it fails, so does the call that needs the bytes.
+            _ = AddressSpaceView::with_root(cr3).write_all(&mut self.ram, address, &bytes);
+        }
         if let Some(edited) = self.platform.edited_call.take() {
             self.engine
                 .edit_registers(timeslice.vcpu, &mut |regs, _| *regs = edited);

@@ -299,6 +299,7 @@ impl MachinePlatform {
             tracer: _,
             probe: _,
             edited_call: _,
+            probe_write: _,
         } = self;
         debug_assert!(effects.is_empty(), "effects are pending between steps");
         PlatformSnapshot {

@@ -21,24 +21,36 @@ impl Machine {
         stop
     }
 
-    /// Runs a vCPU with the tracer's edges watched, and halts it if it has returned to a held thread.
-    pub(super) fn run_vcpu(&mut self, vcpu: u32, budget: u64) -> Result<CpuExit, EngineError> {
-        let edges = self
-            .platform
-            .tracer
-            .as_ref()
-            .map(|tracer| tracer.watched_edges());
-        self.engine.watch_edges(&edges.unwrap_or_default());
+    /// Runs a vCPU with the tracer's edges and stores watched. Halts it if it has returned to a held thread.
+    pub(super) fn run_vcpu(&mut self, vcpu: u32, mut budget: u64) -> Result<CpuExit, EngineError> {
+        let probe = self.platform.probe.as_ref();
+        let wants_stores = probe.is_some_and(|probe| probe.watches_stores());
+        let tracer = self.platform.tracer.as_mut();
+        self.engine.watch_edges(
+            &tracer
+                .as_ref()
+                .map(|it| it.watched_edges())
+                .unwrap_or_default(),
+        );
+        if let Some(tracer) = tracer {
+            let ranges = tracer.guarded_ranges(wants_stores);
+            if tracer.stores.take_step(vcpu) {
+                budget = 1;
+            } else if !ranges.is_empty() {
+                self.engine.guard_stores(vcpu, ranges);
+            }
+        }
         let exit = self
             .engine
             .run(vcpu, &mut self.ram, &mut self.platform, budget)?;
-        if self
-            .platform
-            .tracer
-            .as_mut()
-            .is_some_and(|tracer| tracer.edges.take_halt())
-        {
-            self.engine.halt(vcpu);
+        if let Some(tracer) = &mut self.platform.tracer {
+            if tracer.edges.take_halt() {
+                self.engine.halt(vcpu);
+            }
+            if tracer.has_replacement() {
+                self.engine
+                    .edit_registers(vcpu, &mut |regs, _| tracer.load_replacement(regs));
+            }
         }
         Ok(exit)
     }
@@ -81,7 +93,7 @@ impl Machine {
             .release(self.now())
             .filter(|_| fate != CallFate::default())
         {
-            match tracer.hold_at_edge(fate.hold_ns) {
+            match tracer.hold_in_user_mode(fate.hold_ns) {
                 true => self.engine.halt(vcpu),
                 false => self
                     .engine

@@ -219,6 +219,22 @@ impl GuestRam {
         }
     }
 
+    /// The addresses of the pages that may differ from zero, in ascending order. Reading any other page would
+    /// make the host allocate it.
+    pub(crate) fn used_pages(&self) -> Vec<u64> {
+        let mut indices = [&self.tracker.touched.list, self.memory.written()].concat();
+        self.tracker
+            .saved
+            .for_each(&mut |index, _| indices.push(index));
+        indices.sort_unstable();
+        indices.dedup();
+        let address = |offset: u64| match offset.checked_sub(self.low) {
+            Some(beyond) => map::HIGH_RAM_START + beyond,
+            None => offset,
+        };
+        indices.into_iter().map(offset).map(address).collect()
+    }
+
     /// The digest of all RAM. Calls `changed` with the index and hash of each page whose hash
     /// changed since the last call, in ascending order. The cost is proportional to the pages
     /// written or restored since then.

@@ -36,6 +36,14 @@ pub enum CallKind {
     Create,
     /// A `lock` call that releases its lock. Before model 3, it is [`Self::Lock`].
     Unlock,
+    /// An `open` that neither creates nor empties its file.
+    Open,
+    /// A change of a file's mode, owner, times or extended attributes.
+    Metadata,
+    /// Not a call, but a store to a shared mapping of a file.
+    Store,
+    /// The middle of a write that covers several pages.
+    PartialWrite,
 }
 
 impl CallKind {
@@ -57,6 +65,10 @@ impl CallKind {
             Self::Edge => "edge",
             Self::Read => "read",
             Self::Create => "create",
+            Self::Open => "open",
+            Self::Metadata => "metadata",
+            Self::Store => "store",
+            Self::PartialWrite => "partial-write",
         }
     }
 
@@ -72,7 +84,25 @@ impl CallKind {
 
     /// Whether such calls are observed and trapped only on request. They are frequent, and few faults apply.
     pub(super) const fn is_optional(self) -> bool {
-        matches!(self, Self::Read | Self::Create)
+        matches!(self, Self::Read | Self::Create) || self.must_be_named()
+    }
+
+    /// Whether only a trap that names this kind matches it, because finding its site costs too much.
+    const fn must_be_named(self) -> bool {
+        matches!(
+            self,
+            Self::Open | Self::Metadata | Self::Store | Self::PartialWrite
+        )
+    }
+
+    /// Whether the call changes a file or directory.
+    #[doc(hidden)]
+    pub const fn is_change(self) -> bool {
+        use CallKind::{Create, Metadata, Rename, Store, Truncate, Unlink, Write};
+        matches!(
+            self,
+            Write | Rename | Unlink | Truncate | Create | Metadata | Store
+        )
     }
 
     /// The phase in which the call is observed. Calls that wait for a peer matter only once they succeed.
@@ -97,6 +127,12 @@ pub enum CallPhase {
     After,
 }
 
+/// Converts between the site of a write and that of its middle.
+#[doc(hidden)]
+pub const fn partial_write_site(site: u32) -> u32 {
+    !site
+}
+
 /// A system call of a guest program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -105,7 +141,7 @@ pub struct TracedCall {
     pub kind: CallKind,
     /// The file name of the executable.
     pub program: Arc<str>,
-    /// The file's absolute path when it was opened, or the new path of a rename.
+    /// The file's absolute path, or the new path of a rename.
     pub file: Option<Arc<str>>,
     /// The server's port, on both sides of a connection.
     pub port: Option<u16>,
@@ -128,9 +164,34 @@ pub struct ThreadIdentity {
     /// The traced call that the thread is making, if the probe asks for it.
     #[doc(hidden)]
     pub call: Option<TracedCall>,
-    /// The process's open files by descriptor, if that call can pass them to another program.
+    /// What else is known about that call's file.
     #[doc(hidden)]
-    pub passable_files: Vec<(u32, Arc<str>)>,
+    pub details: FileDetails,
+}
+
+/// What a probe learns about a call's file, if the kernel describes its structures.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct FileDetails {
+    /// `None` if the file does not exist, or is not cached.
+    pub inode: Option<u64>,
+    /// The old path of a rename or link.
+    pub source: Option<String>,
+    /// The address of a store, and its offset in the file.
+    pub address: u64,
+    pub offset: u64,
+}
+
+/// The properties of a call that decide which errors Linux could return from it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct CallTraits {
+    /// Whether a read or write can end early, at a page boundary.
+    pub spans_pages: bool,
+    /// Whether it fails, at least in part, on a full disk.
+    pub needs_space: bool,
+    /// Whether it returns a descriptor.
+    pub opens: bool,
 }
 
 /// A call that was observed or trapped.
@@ -149,6 +210,9 @@ pub struct CallEvent {
     pub unflushed_pages: u64,
     /// The IDs of the traps that fired. The machine is stopped if there are any.
     pub traps: Vec<u64>,
+    #[doc(hidden)]
+    #[serde(default)]
+    pub traits: CallTraits,
 }
 
 /// A request to stop a machine at one call. It survives restarts, and is removed when it fires.
@@ -187,24 +251,34 @@ impl CallTrap {
         self.site.filter(|_| self.kinds == [CallKind::Edge.name()])
     }
 
-    pub(super) fn matches(&self, call: &TracedCall, phase: CallPhase) -> bool {
-        let is_named =
-            |name: &String| name == call.kind.name() || name == "sync" && call.kind.is_sync();
+    pub(super) fn selects(&self, kind: CallKind, phase: CallPhase) -> bool {
+        let is_named = |name: &String| name == kind.name() || name == "sync" && kind.is_sync();
+        let is_implied = !kind.is_optional() || self.site.is_some() && !kind.must_be_named();
+        self.phase == phase
+            && (self.kinds.is_empty() && is_implied || self.kinds.iter().any(is_named))
+    }
+
+    /// `opened_as` is the path that the program used for the file, which patterns match too.
+    pub(super) fn matches(
+        &self,
+        call: &TracedCall,
+        opened_as: Option<&str>,
+        phase: CallPhase,
+    ) -> bool {
         let glob_matches = |pattern: &Option<String>, text: Option<&str>| match (pattern, text) {
             (Some(pattern), Some(text)) => {
                 glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(text))
             }
             (pattern, _) => pattern.is_none(),
         };
-        self.phase == phase
+        self.selects(call.kind, phase)
             // Otherwise the edges that happen to be observed would change the run.
             && (call.kind == CallKind::Edge) == self.edge().is_some()
             && self.site.is_none_or(|site| site == call.site)
-            && (self.kinds.is_empty() && (self.site.is_some() || !call.kind.is_optional())
-                || self.kinds.iter().any(is_named))
+
             && (self.port.is_none() || self.port == call.port)
             && glob_matches(&self.program, Some(&call.program))
-            && glob_matches(&self.file, call.file.as_deref())
+            && (glob_matches(&self.file, call.file.as_deref()) || glob_matches(&self.file, opened_as))
     }
 }
 
@@ -220,7 +294,10 @@ pub struct CallFate {
     /// marks those pages clean.
     #[doc(hidden)]
     pub drops_pages: bool,
-    /// A write transfers only half of its data.
+    /// A read or write transfers only about half of its data.
     #[doc(hidden)]
     pub is_short: bool,
+    /// The file's disk is full from this call on, for a while.
+    #[doc(hidden)]
+    pub fills_disk: bool,
 }

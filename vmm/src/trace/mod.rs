@@ -3,17 +3,29 @@
 //! The tracer only reads the guest until a trap fires. The machine then stands still, and the caller
 //! decides what happens to the call. See docs/design/world.md.
 
+mod btf;
 mod call;
+mod describe;
+mod diversion;
 mod edges;
+mod kernel;
+mod layout;
+mod process;
 mod role;
 mod stack;
+mod stores;
 mod table;
 mod tasks;
 mod tracer;
+mod transfer;
 
+#[doc(hidden)]
+pub use btf::btf_member_offset;
 pub use call::{
     CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
 };
+#[doc(hidden)]
+pub use call::{CallTraits, FileDetails, partial_write_site};
 #[doc(hidden)]
 pub use role::file_role;
 pub(crate) use tracer::SyscallTracer;
@@ -29,6 +41,8 @@ const RBP: usize = 5;
 const ARGUMENTS: [usize; 6] = [7, 6, 2, 10, 8, 9];
 /// Longer paths are truncated.
 const PATH_MAX: usize = 512;
+/// The limit of Linux, for the paths that are resolved through its data structures.
+const KERNEL_PATH_MAX: usize = 4096;
 
 /// Read access to a thread that enters or leaves the kernel. Memory that is not paged in reads as `None`.
 #[derive(Clone, Copy)]
@@ -47,6 +61,21 @@ impl ThreadView<'_> {
         let mut bytes = [0; N];
         self.space().read(self.0.memory, address, &mut bytes).ok()?;
         Some(bytes)
+    }
+
+    fn vector(self, address: u64, length: usize) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        self.space().read(self.0.memory, address, &mut bytes).ok()?;
+        Some(bytes)
+    }
+
+    fn path(self, address: u64) -> Vec<u8> {
+        let bytes = self.padded::<KERNEL_PATH_MAX>(address);
+        bytes
+            .split(|byte| *byte == 0)
+            .next()
+            .unwrap_or_default()
+            .to_vec()
     }
 
     fn word(self, address: u64) -> Option<u64> {

@@ -17,6 +17,12 @@ const MAP_ANONYMOUS: u64 = 0x20;
 const RWF_SYNCS: u64 = 0x2 | 0x4;
 /// O_CREAT and O_TRUNC.
 const O_CHANGES: u64 = 0x40 | 0x200;
+const O_NOFOLLOW: u64 = 0x2_0000;
+const O_EXCL: u64 = 0x80;
+const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
+const MS_BIND: u64 = 0x1000;
+/// FICLONE and FICLONERANGE.
+const CLONE_REQUESTS: [u32; 2] = [0x4004_9409, 0x4020_940d];
 
 /// The arguments that name the object of a call, by their indices.
 #[derive(Clone, Copy)]
@@ -56,6 +62,11 @@ pub(super) fn kinds(
         _ if model.has(ModelRule::MoreTracedCalls) && may_create(number, thread) => {
             [Some(CallKind::Create), None]
         }
+        _ if model.has(ModelRule::AllFileChanges)
+            && let Some(kind) = rarer_kind(number, thread) =>
+        {
+            [Some(kind), None]
+        }
         link | linkat if model.has(ModelRule::MoreTracedCalls) => [Some(CallKind::Rename), None],
         rmdir if model.has(ModelRule::MoreTracedCalls) => [Some(CallKind::Unlink), None],
         fsync => [Some(CallKind::Fsync), None],
@@ -79,6 +90,46 @@ pub(super) fn kinds(
     }
 }
 
+fn rarer_kind(number: Sysno, thread: ThreadView<'_>) -> Option<CallKind> {
+    use Sysno::*;
+    Some(match number {
+        open | openat | openat2 => CallKind::Open,
+        mknod | mknodat => CallKind::Create,
+        ioctl if CLONE_REQUESTS.contains(&(thread.argument(1) as u32)) => CallKind::Write,
+        chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat => {
+            CallKind::Metadata
+        }
+        utime | utimes | futimesat | utimensat => CallKind::Metadata,
+        setxattr | lsetxattr | fsetxattr | removexattr | lremovexattr | fremovexattr => {
+            CallKind::Metadata
+        }
+        _ => return None,
+    })
+}
+
+/// The flags of a call that opens a file.
+pub(super) fn open_flags(number: Sysno, thread: ThreadView<'_>) -> Option<u64> {
+    match number {
+        Sysno::creat => Some(O_CHANGES | 1),
+        Sysno::open => Some(thread.argument(1)),
+        Sysno::openat => Some(thread.argument(2)),
+        Sysno::openat2 => thread.word(thread.argument(2)),
+        _ => None,
+    }
+}
+
+/// Whether the call applies to the target of a symbolic link.
+pub(super) fn follows_link(number: Sysno, thread: ThreadView<'_>) -> bool {
+    use Sysno::*;
+    match number {
+        truncate | chmod | fchmodat | chown | utime | utimes | futimesat | setxattr
+        | removexattr => true,
+        fchmodat2 | utimensat => thread.argument(3) & AT_SYMLINK_NOFOLLOW == 0,
+        fchownat => thread.argument(4) & AT_SYMLINK_NOFOLLOW == 0,
+        _ => open_flags(number, thread).is_some_and(|flags| flags & (O_NOFOLLOW | O_EXCL) == 0),
+    }
+}
+
 fn unlocks(number: Sysno, thread: ThreadView<'_>) -> bool {
     match number {
         Sysno::flock => thread.argument(1) & LOCK_UN != 0,
@@ -90,13 +141,8 @@ fn unlocks(number: Sysno, thread: ThreadView<'_>) -> bool {
 fn may_create(number: Sysno, thread: ThreadView<'_>) -> bool {
     use Sysno::*;
     match number {
-        creat | mkdir | mkdirat | symlink | symlinkat => true,
-        open => thread.argument(1) & O_CHANGES != 0,
-        openat => thread.argument(2) & O_CHANGES != 0,
-        openat2 => thread
-            .word(thread.argument(2))
-            .is_some_and(|flags| flags & O_CHANGES != 0),
-        _ => false,
+        mkdir | mkdirat | symlink | symlinkat => true,
+        _ => open_flags(number, thread).is_some_and(|flags| flags & O_CHANGES != 0),
     }
 }
 
@@ -108,6 +154,9 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
         msync if model.has(ModelRule::MoreTracedCalls) => CallObject::Mapping,
         sync | msync => CallObject::Everything,
         unlink | rmdir | truncate | open | creat | mkdir => path(None, 0),
+        mknod | chmod | chown | lchown | utime | utimes => path(None, 0),
+        setxattr | lsetxattr | removexattr | lremovexattr => path(None, 0),
+        mknodat | fchmodat | fchmodat2 | fchownat | futimesat | utimensat => path(Some(0), 1),
         rename | link | symlink => path(None, 1),
         unlinkat | openat | openat2 | mkdirat => path(Some(0), 1),
         symlinkat => path(Some(1), 2),
@@ -115,6 +164,14 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
         copy_file_range => CallObject::Descriptor(2),
         splice => CallObject::Spliced,
         _ => CallObject::Descriptor(0),
+    }
+}
+
+/// The arguments with the old path of a rename or link: its directory and its name.
+pub(super) const fn source(number: Sysno) -> (Option<usize>, usize) {
+    match number {
+        Sysno::rename | Sysno::link => (None, 0),
+        _ => (Some(0), 1),
     }
 }
 
@@ -134,6 +191,7 @@ pub(super) fn changes_process(number: Sysno, thread: ThreadView<'_>, model: Mach
         _ if !model.has(ModelRule::MoreTracedCalls) => false,
         mmap => thread.argument(3) & (MAP_SHARED | MAP_ANONYMOUS) == MAP_SHARED,
         openat2 | execveat | mremap => true,
+        mount => model.has(ModelRule::KernelFiles) && thread.argument(3) & MS_BIND != 0,
         _ => false,
     }
 }

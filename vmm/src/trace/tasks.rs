@@ -1,62 +1,33 @@
 //! The guest's processes and their file descriptors, reconstructed from their system calls. This needs no
-//! knowledge of the kernel's data structures, which differ between builds.
+//! knowledge of the kernel's data structures. If the kernel describes those, they identify the files instead.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use chaosrun_model::ModelRule;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
-use super::table::{CallObject, kinds, object, syncs_by_flag};
-use super::{
-    CallKind, RAX, RSP, ThreadIdentity, ThreadView, TracedCall, displaced, file_role, mix,
-};
+use super::kernel::{BindSources, KernelView};
+use super::layout::KernelLayout;
+use super::process::{FileMapping, OpenFile, TracedProcess};
+use super::{RAX, RSP, ThreadIdentity, ThreadView, displaced};
 use crate::model::MachineModel;
 use crate::validate::{Validity, require, require_counters};
 
-/// The limits on tracked threads, and on descriptor numbers. Calls beyond them are not traced.
+/// The limit on tracked threads. The calls of any others are not traced.
 const THREADS_MAX: usize = 4096;
-const DESCRIPTORS_MAX: u64 = 4096;
 const CLONES_MAX: usize = 256;
-/// The limit on the shared mappings of a process. An `msync` of any other has no file.
-const MAPPINGS_MAX: usize = 4096;
-const AT_FDCWD: i32 = -100;
+const BINDS_MAX: usize = 256;
 const CLONE_FILES: u64 = 0x400;
-const O_DSYNC: u64 = 0x1000;
+
 /// AF_INET and AF_INET6.
 const IP_FAMILIES: [u64; 2] = [2, 10];
 /// F_DUPFD and F_DUPFD_CLOEXEC.
 const DUP_COMMANDS: [u32; 2] = [0, 1030];
 /// chaosrun's own programs. Init, which has no `execve` after tracing begins, has the empty name.
 const UNTRACED_PROGRAMS: [&str; 2] = ["", "chaosrun-guest"];
-
-/// An open file or IP socket.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-enum OpenFile {
-    File {
-        path: Arc<str>,
-        template: u64,
-        syncs_writes: bool,
-    },
-    Socket {
-        port: u16,
-        is_client: bool,
-    },
-}
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct TracedProcess {
-    program: Arc<str>,
-    directory: Arc<str>,
-    files: Arc<BTreeMap<u32, OpenFile>>,
-    /// The shared mappings of files by their start, each with its end.
-    mappings: Arc<BTreeMap<u64, (u64, OpenFile)>>,
-    /// The number of threads, including those that have not run yet.
-    threads: u32,
-    /// The program of an `execve` that has not failed so far.
-    next_program: Option<Arc<str>>,
-}
 
 /// A thread that has been requested, but has not reached user mode.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -79,10 +50,21 @@ pub(super) struct TaskTable {
     /// The threads in `execve`, with their old page tables.
     executing: BTreeMap<u64, u64>,
     next_process: u64,
+    /// `None` until the first program starts. The inner `None` is for a kernel that does not describe itself.
+    layout: Option<Option<Arc<KernelLayout>>>,
+    binds: BindSources,
     pub model: MachineModel,
 }
 
 impl TaskTable {
+    /// The table for the next boot, which has the same kernel.
+    pub fn after_power_off(&self) -> Self {
+        Self {
+            layout: self.layout.clone(),
+            ..Self::default()
+        }
+    }
+
     /// The number of threads of all programs but init.
     pub fn thread_count(&self) -> u64 {
         let programs = self
@@ -126,15 +108,53 @@ impl TaskTable {
         Some(process)
     }
 
-    /// The thread's process, unless it is one of chaosrun's own.
-    fn traced_process(&mut self, thread: ThreadView<'_>) -> Option<&TracedProcess> {
-        let process = &*self.process(thread)?;
-        (!UNTRACED_PROGRAMS.contains(&&*process.program)).then_some(process)
+    /// The thread's process, unless it is one of chaosrun's own, and what the kernel knows about its files.
+    pub fn traced_process<'a>(
+        &'a mut self,
+        thread: ThreadView<'a>,
+    ) -> Option<(&'a TracedProcess, Option<KernelView<'a>>)> {
+        self.process(thread)?;
+        let id = self.thread_id(thread)?;
+        let process = self.processes.get(self.threads.get(&id)?)?;
+        (!UNTRACED_PROGRAMS.contains(&&*process.program))
+            .then(|| (process, self.kernel(thread, process.root)))
+    }
+
+    fn kernel<'a>(&'a self, thread: ThreadView<'a>, root: u64) -> Option<KernelView<'a>> {
+        Some(KernelView {
+            thread,
+            layout: self.layout.as_ref()?.as_deref()?,
+            root,
+            binds: &self.binds,
+        })
     }
 
     /// The name of the thread's program, if its calls are traced.
-    pub fn program(&mut self, thread: ThreadView<'_>) -> Option<&str> {
-        Some(&self.traced_process(thread)?.program)
+    pub fn program<'a>(&'a mut self, thread: ThreadView<'a>) -> Option<&'a str> {
+        Some(&self.traced_process(thread)?.0.program)
+    }
+
+    /// The addresses at which any process has mapped a file on a disk.
+    pub fn mapped_ranges(&self) -> Vec<Range<u64>> {
+        let mappings = self
+            .processes
+            .values()
+            .flat_map(|process| &*process.mappings);
+        let on_disk = mappings.filter(|(_, mapping)| mapping.kernel_file.is_some());
+        on_disk
+            .filter_map(|(start, mapping)| {
+                Some(*start..mapping.end.checked_next_multiple_of(4096)?)
+            })
+            .collect()
+    }
+
+    /// Notes the root of a process in which chaosrun starts a program.
+    fn on_start(&mut self, thread: ThreadView<'_>) -> Option<()> {
+        if self.layout.is_none() {
+            self.layout = Some(KernelLayout::find(thread, self.stack_variable?).map(Arc::new));
+        }
+        self.process(thread)?.root = self.kernel(thread, 0)?.current_root()?;
+        Some(())
     }
 
     pub fn identify(&mut self, view: ThreadView<'_>) -> Option<ThreadIdentity> {
@@ -153,13 +173,6 @@ impl TaskTable {
             file,
             ..ThreadIdentity::default()
         })
-    }
-
-    pub fn open_files(&mut self, thread: ThreadView<'_>) -> Vec<(u32, Arc<str>)> {
-        let files = self.process(thread).into_iter().flat_map(|it| &*it.files);
-        files
-            .filter_map(|(fd, file)| Some((*fd, Arc::clone(file.path()?))))
-            .collect()
     }
 
     /// Removes one thread from a process, and the process with its last thread.
@@ -199,6 +212,9 @@ impl TaskTable {
                 self.process(thread)?.next_program = Some(name.unwrap_or("unknown").into());
                 let id = self.thread_id(thread)?;
                 self.executing.insert(id, thread.0.cr3 >> 12);
+                if self.model.has(ModelRule::KernelFiles) && self.program(thread).is_none() {
+                    self.on_start(thread)?;
+                }
             }
             Sysno::exit | Sysno::exit_group => {
                 let id = self.thread_id(thread)?;
@@ -279,6 +295,11 @@ impl TaskTable {
             self.executing.remove(&id);
         }
         let result = Some(thread.0.regs[RAX]).filter(|result| result.cast_signed() >= 0)?;
+        match number {
+            Sysno::mmap => return self.on_mapping(result, thread),
+            Sysno::mount => return self.on_bind(thread),
+            _ => {}
+        }
         let process = self.process(thread)?;
         let file = match number {
             Sysno::open => OpenFile::new(process.path(thread, None, 0), thread.argument(1)),
@@ -288,14 +309,16 @@ impl TaskTable {
                 process.path(thread, Some(0), 1),
                 thread.word(thread.argument(2)).unwrap_or(0),
             ),
-            Sysno::mmap => {
-                let file = process.get(thread.argument(4))?.clone();
-                return process.map(result, thread.argument(1), file);
-            }
             Sysno::mremap => {
-                let file = process.mapped(thread.argument(0))?.clone();
+                let mut mapping = process.mapped(thread.argument(0))?.clone();
                 process.unmap(thread.argument(0), thread.argument(1));
-                return process.map(result, thread.argument(2), file);
+                mapping.end = result.saturating_add(thread.argument(2));
+                mapping.origin = mapping
+                    .origin
+                    .wrapping_add(result)
+                    .wrapping_sub(thread.argument(0));
+                process.map(result, mapping);
+                return Some(());
             }
             Sysno::socket => {
                 (IP_FAMILIES.contains(&(thread.argument(0) & 0xffff))).then_some(OpenFile::Socket {
@@ -319,88 +342,39 @@ impl TaskTable {
         Some(())
     }
 
-    /// Whether the call may flush a disk.
-    pub fn is_flushing(&mut self, number: Sysno, kind: CallKind, thread: ThreadView<'_>) -> bool {
-        let descriptor = match object(number, self.model) {
-            CallObject::Descriptor(index) => index,
-            _ => 2,
+    fn on_mapping(&mut self, start: u64, thread: ThreadView<'_>) -> Option<()> {
+        let descriptor = thread.argument(4);
+        let known = self.traced_process(thread).and_then(|(_, kernel)| {
+            let address = kernel?.descriptor(descriptor)?;
+            let (path, state) = kernel?.open_file(address)?;
+            Some((
+                OpenFile::new(Some(path), 0)?,
+                state.is_on_disk.then_some(address),
+            ))
+        });
+        let process = self.process(thread)?;
+        let (file, kernel_file) =
+            known.or_else(|| Some((process.get(descriptor)?.clone(), None)))?;
+        let mapping = FileMapping {
+            end: start.saturating_add(thread.argument(1)),
+            origin: start.wrapping_sub(thread.argument(5)),
+            file,
+            kernel_file,
         };
-        let syncs_writes = |process: &mut TracedProcess| {
-            matches!(
-                process.get(thread.argument(descriptor)),
-                Some(OpenFile::File {
-                    syncs_writes: true,
-                    ..
-                })
-            )
-        };
-        kind.is_sync()
-            || syncs_by_flag(number, thread, self.model)
-            || kind == CallKind::Write && self.process(thread).is_some_and(syncs_writes)
+        process.map(start, mapping);
+        Some(())
     }
 
-    /// Describes a call, unless it is not traced. The kernel preserves the arguments, so this also works
-    /// when the call returns.
-    pub fn describe(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<TracedCall> {
-        let model = self.model;
-        let process = self.traced_process(thread)?;
-        let [on_file, mut on_socket] = kinds(number, thread, model);
-        let descriptor = |index| process.get(thread.argument(index)).cloned();
-        let file = match object(number, model) {
-            CallObject::Everything => None,
-            CallObject::Mapping => process.mapped(thread.argument(0)).cloned(),
-            CallObject::Descriptor(index) => Some(descriptor(index)?),
-            CallObject::Path { directory, name } => {
-                Some(OpenFile::new(process.path(thread, directory, name), 0)?)
-            }
-            CallObject::Spliced if descriptor(2).is_some() => descriptor(2),
-            CallObject::Spliced => {
-                on_socket = Some(CallKind::Receive);
-                Some(descriptor(0).filter(|input| input.path().is_none())?)
-            }
-        };
-        let (kind, port, target) = match file {
-            None => (on_file?, None, 0),
-            Some(OpenFile::File { ref path, .. }) if model.has(ModelRule::FileRoles) => (
-                on_file?,
-                None,
-                file_role(path).bytes().map(u64::from).fold(0, mix),
-            ),
-            Some(OpenFile::File { template, .. }) => (on_file?, None, template),
-            Some(OpenFile::Socket { port, is_client }) => {
-                // A socket that has been neither bound nor connected belongs to a client.
-                let (port, is_client) = match port == 0 && model.has(ModelRule::DatagramPorts) {
-                    true => destination_port(number, thread)
-                        .map_or((port, is_client), |port| (port, true)),
-                    false => (port, is_client),
-                };
-                // An event loop sends everything from one place, but the size hints at the message type.
-                let has_size = matches!(number, Sysno::write | Sysno::sendto);
-                let size = if has_size {
-                    (thread.argument(2) | 1).ilog2() / 2
-                } else {
-                    0
-                };
-                let target = u64::from(size) << 17 | u64::from(port) << 1 | u64::from(is_client);
-                (on_socket?, Some(port).filter(|port| *port != 0), target)
-            }
-        };
-        // Scenarios have one name for both kinds of lock call.
-        let named = if kind.is_lock() { CallKind::Lock } else { kind };
-        let context = [named as u64, target, thread.stack_hash()];
-        let site = process
-            .program
-            .bytes()
-            .map(u64::from)
-            .chain(context)
-            .fold(0, mix);
-        Some(TracedCall {
-            kind,
-            program: Arc::clone(&process.program),
-            file: file.as_ref().and_then(OpenFile::path).cloned(),
-            port,
-            site: (site >> 32) as u32,
-        })
+    /// Keeps the paths of the files that a program has made visible in a second place.
+    fn on_bind(&mut self, thread: ThreadView<'_>) -> Option<()> {
+        let (dentry, path) = self
+            .traced_process(thread)?
+            .1?
+            .bind_source(&thread.path(thread.argument(0)))?;
+        if self.binds.len() < BINDS_MAX {
+            self.binds.insert(dentry, path);
+        }
+        Some(())
     }
 
     pub fn validate(&self) -> Validity {
@@ -414,118 +388,4 @@ impl TaskTable {
         )?;
         require_counters(&[self.next_process])
     }
-}
-
-impl TracedProcess {
-    fn get(&self, fd: u64) -> Option<&OpenFile> {
-        self.files.get(&(fd as u32))
-    }
-
-    fn set(&mut self, fd: u64, file: Option<OpenFile>) {
-        match file {
-            Some(file) if fd < DESCRIPTORS_MAX => {
-                _ = Arc::make_mut(&mut self.files).insert(fd as u32, file)
-            }
-            None if self.get(fd).is_some() => {
-                _ = Arc::make_mut(&mut self.files).remove(&(fd as u32))
-            }
-            _ => {}
-        }
-    }
-
-    fn mapped(&self, address: u64) -> Option<&OpenFile> {
-        let (_, (end, file)) = self.mappings.range(..=address).next_back()?;
-        (address < *end).then_some(file)
-    }
-
-    fn map(&mut self, start: u64, length: u64, file: OpenFile) -> Option<()> {
-        self.unmap(start, length);
-        let has_room = self.mappings.len() < MAPPINGS_MAX && file.path().is_some();
-        has_room.then(|| {
-            _ = Arc::make_mut(&mut self.mappings)
-                .insert(start, (start.saturating_add(length), file))
-        })
-    }
-
-    /// Forgets the mappings that start in a range, apart from what extends beyond it.
-    fn unmap(&mut self, start: u64, length: u64) {
-        let until = start.saturating_add(length);
-        while let Some((&first, _)) = self.mappings.range(start..until).next() {
-            let mappings = Arc::make_mut(&mut self.mappings);
-            let rest = mappings.remove(&first).filter(|(end, _)| *end > until);
-            mappings.extend(rest.map(|rest| (until, rest)));
-        }
-    }
-
-    /// Records the port that is passed to `bind` or `connect`.
-    fn set_port(&mut self, thread: ThreadView<'_>, is_client: bool) -> Option<()> {
-        let port = u16::from_be_bytes(thread.bytes(thread.argument(1).wrapping_add(2))?);
-        let fd = u64::from(thread.argument(0) as u32);
-        (self.get(fd)?.path().is_none())
-            .then(|| self.set(fd, Some(OpenFile::Socket { port, is_client })))
-    }
-
-    /// Resolves the path in argument `name` against the descriptor in argument `directory`. Symbolic links
-    /// are not followed.
-    fn path(
-        &self,
-        thread: ThreadView<'_>,
-        directory: Option<usize>,
-        name: usize,
-    ) -> Option<String> {
-        let name = thread.string(thread.argument(name));
-        let base = match directory.map(|index| thread.argument(index)) {
-            _ if name.starts_with('/') => "",
-            Some(fd) if fd as i32 != AT_FDCWD => self.get(fd)?.path()?,
-            _ => &self.directory,
-        };
-        let mut parts = Vec::new();
-        for part in base.split('/').chain(name.split('/')) {
-            match part {
-                "" | "." => {}
-                ".." => _ = parts.pop(),
-                part => parts.push(part),
-            }
-        }
-        Some(format!("/{}", parts.join("/"))).filter(|path| path.len() < super::PATH_MAX)
-    }
-}
-
-impl OpenFile {
-    /// Returns `None` for pseudo-files, and for the files through which programs report to chaosrun.
-    fn new(path: Option<String>, flags: u64) -> Option<Self> {
-        let path = path?;
-        let is_under = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
-        if is_under(&["/proc/", "/sys/", "/dev/", "/run/chaosrun/"])
-            && !is_under(&["/dev/vd", "/dev/disk/"])
-        {
-            return None;
-        }
-        // Words with digits are sequence numbers or temporary names.
-        let words = path.split(|letter: char| !letter.is_alphanumeric());
-        let stable = words.filter(|word| word.chars().all(char::is_alphabetic));
-        Some(Self::File {
-            template: stable.flat_map(str::bytes).map(u64::from).fold(0, mix),
-            path: path.into(),
-            syncs_writes: flags & O_DSYNC != 0,
-        })
-    }
-
-    fn path(&self) -> Option<&Arc<str>> {
-        match self {
-            Self::File { path, .. } => Some(path),
-            Self::Socket { .. } => None,
-        }
-    }
-}
-
-/// The port in the address that a call sends to, if it has one.
-fn destination_port(number: Sysno, thread: ThreadView<'_>) -> Option<u16> {
-    let address = match number {
-        Sysno::sendto => thread.argument(4),
-        // The address is the first field of a message's header.
-        Sysno::sendmsg | Sysno::sendmmsg => u64::from_le_bytes(thread.bytes(thread.argument(1))?),
-        _ => return None,
-    };
-    Some(u16::from_be_bytes(thread.bytes(address.wrapping_add(2))?))
 }

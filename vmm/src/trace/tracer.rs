@@ -1,17 +1,28 @@
 //! The state machine that follows a node's system calls, fires traps, and holds or fails trapped calls.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 
+use chaosrun_model::ModelRule;
+use chaosrun_protocol::store::VOLATILE_DIRECTORIES;
 use chaosrun_x86::UserContext;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
+use super::describe::DescribedCall;
+use super::diversion::{
+    CallOrigin, Diversions, ErrorOptions, Replacement, StoppedCaller, load_call,
+};
 use super::edges::EdgeTracer;
+use super::stores::StoreTracer;
 use super::table::{changes_process, kinds, untraced_interface};
 use super::tasks::TaskTable;
+use super::transfer::RawCall;
 use super::{
-    ARGUMENTS, CallEvent, CallFate, CallKind, CallPhase, CallTrap, RAX, RSP, TRAP_STOP_NS,
-    ThreadIdentity, ThreadView, TracedCall,
+    CallEvent, CallFate, CallKind, CallPhase, CallTrap, RAX, RSP, TRAP_STOP_NS, ThreadIdentity,
+    ThreadView, TracedCall,
 };
 use crate::model::MachineModel;
 use crate::time::VirtTime;
@@ -25,11 +36,9 @@ const UNTRACED_MAX: usize = 8;
 const FLUSHES_MAX: u8 = 4;
 /// A stop ends by itself after this, for callers such as the debugger that ignore traps.
 const STOP_MAX_NS: u64 = 10 * TRAP_STOP_NS;
-/// The length of the SYSCALL instruction.
-const SYSCALL_BYTES: u64 = 2;
+/// The limit on the directories in which changes are noted.
+const CHANGED_DIRECTORIES_MAX: usize = 32;
 const EINPROGRESS: i64 = 115;
-/// The flags with which `sync_file_range` writes pages and waits for them, without a journal commit.
-const WRITE_AND_WAIT: u64 = 7;
 
 /// The page table and stack pointer of a thread, which are equal when it enters and leaves a call.
 pub(super) type CallKey = (u64, u64);
@@ -42,35 +51,23 @@ struct PendingCall {
     number: u32,
 }
 
-/// A trapped call whose registers have been rewritten.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-enum DivertedCall {
-    /// It was replaced by `poll(NULL, 0, timeout)`, which sleeps without using memory.
-    Sleeping {
-        rip: u64,
-        until: VirtTime,
-        arguments: [u64; 3],
-        /// The original call's number if it `restarts`, and otherwise its result.
-        rax: u64,
-        restarts: bool,
-    },
-    /// The thread is about to make the original call, which has been observed already.
-    Restarting,
-    /// It runs with other arguments. With an `errno`, it stands for a sync that fails.
-    Altered {
-        rip: u64,
-        arguments: [u64; 4],
-        errno: Option<u16>,
-    },
-}
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct TrapStop {
     until: VirtTime,
-    phase: CallPhase,
-    /// The vCPU, key and return address of the call. A flush has none.
-    caller: Option<(u32, CallKey, u64)>,
-    is_at_edge: bool,
+    /// A flush has none.
+    caller: Option<StoppedCaller>,
+    /// Whether the thread is at an edge or a store.
+    is_in_user_mode: bool,
+    options: Option<ErrorOptions>,
+}
+
+/// A call that may flush a disk.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct FlushingCall {
+    call: TracedCall,
+    opened_as: Option<Arc<str>>,
+    /// The number of flushes since it began.
+    flushes: u8,
 }
 
 /// The tracer of one node. Times are machine time.
@@ -85,44 +82,31 @@ pub(crate) struct SyscallTracer {
     pub events: Vec<CallEvent>,
     /// The programs that have submitted I/O which cannot be traced, each with its interface.
     pub untraced_io: BTreeSet<String>,
+    /// One file that programs have changed in each directory, apart from the volatile ones and those below.
+    pub changed_files: BTreeSet<String>,
     pub edges: EdgeTracer,
+    pub stores: StoreTracer,
     tasks: TaskTable,
     pending: BTreeMap<CallKey, PendingCall>,
-    diverted: BTreeMap<CallKey, DivertedCall>,
-    /// The last call that may flush a disk, and the number of flushes since.
-    last_sync: Option<(TracedCall, u8)>,
+    diversions: Diversions,
+    /// The call to load into the vCPU that has just entered the kernel.
+    #[serde(skip)]
+    replacing_call: Option<RawCall>,
+    last_sync: Option<FlushingCall>,
     stop: Option<TrapStop>,
 }
 
-fn key_of(user: &UserContext<'_>) -> CallKey {
+pub(super) fn key_of(user: &UserContext<'_>) -> CallKey {
     (user.cr3 >> 12, user.regs[RSP])
 }
 
-fn prepare_sleep(regs: &mut [u64; 16], ns: u64) {
-    regs[RAX] = Sysno::poll as u64;
-    let milliseconds = ns.div_ceil(1_000_000).min(i32::MAX as u64);
-    set_arguments(regs, [0, 0, milliseconds]);
-}
-
-fn set_arguments<const N: usize>(regs: &mut [u64; 16], arguments: [u64; N]) {
-    for (register, value) in ARGUMENTS.into_iter().zip(arguments) {
-        regs[register] = value;
-    }
-}
-
-/// Halves a write: its length, in whole sectors if direct I/O may need that, or its number of buffers.
-fn shorten_write(regs: &mut [u64; 16]) {
-    let number = Sysno::new(regs[RAX] as u32 as usize);
-    let count = &mut regs[ARGUMENTS[2]];
-    *count = match number {
-        Some(Sysno::write | Sysno::pwrite64) if *count > 512 && count.is_multiple_of(512) => {
-            *count / 1024 * 512
-        }
-        Some(Sysno::write | Sysno::pwrite64 | Sysno::writev | Sysno::pwritev | Sysno::pwritev2) => {
-            count.div_ceil(2)
-        }
-        _ => *count,
-    };
+fn caller(vcpu: u32, user: &UserContext<'_>, has_returned: bool) -> Option<StoppedCaller> {
+    Some(StoppedCaller {
+        vcpu,
+        key: key_of(user),
+        rip: user.rip,
+        has_returned,
+    })
 }
 
 impl SyscallTracer {
@@ -141,27 +125,46 @@ impl SyscallTracer {
             edges: std::mem::take(&mut self.edges),
             traps: std::mem::take(&mut self.traps),
             untraced_io: std::mem::take(&mut self.untraced_io),
+            changed_files: std::mem::take(&mut self.changed_files),
+            tasks: self.tasks.after_power_off(),
             ..Self::default()
         };
     }
 
     /// Identifies a thread, and describes the call that it is about to make if `with_call`.
     pub fn identify(&mut self, user: &UserContext<'_>, with_call: bool) -> Option<ThreadIdentity> {
-        let mut identity = self.tasks.identify(ThreadView(user))?;
-        if with_call && let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) {
-            identity.call = self.tasks.describe(number, ThreadView(user));
-            if let Sysno::execve | Sysno::execveat | Sysno::sendmsg | Sysno::sendmmsg = number {
-                identity.passable_files = self.tasks.open_files(ThreadView(user));
+        let thread = ThreadView(user);
+        let mut identity = self.tasks.identify(thread)?;
+        if with_call
+            && let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize)
+            && let Some(described) = self.tasks.describe(number, thread)
+        {
+            identity.details.inode = described.state.inode;
+            if described.call.kind == CallKind::Rename {
+                identity.details.source = self.tasks.source_path(number, thread);
             }
+            identity.call = Some(described.call);
         }
         Some(identity)
     }
 
+    /// Identifies a thread that is about to store to a mapped file, with the store as its call.
+    pub fn identify_store(
+        &mut self,
+        user: &UserContext<'_>,
+        address: u64,
+    ) -> Option<ThreadIdentity> {
+        let (call, details) = self.tasks.describe_store(ThreadView(user), address)?;
+        Some(ThreadIdentity {
+            call: Some(call),
+            details,
+            ..self.tasks.identify(ThreadView(user))?
+        })
+    }
+
     /// Whether a thread is in a sync whose first write must fail.
     pub fn fails_writes(&self) -> bool {
-        let fails =
-            |call: &DivertedCall| matches!(call, DivertedCall::Altered { errno: Some(_), .. });
-        self.diverted.values().any(fails)
+        self.diversions.fails_writes()
     }
 
     /// Handles a SYSCALL instruction. Returns whether the machine must stop.
@@ -175,13 +178,17 @@ impl SyscallTracer {
         let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) else {
             return false;
         };
-        if matches!(number, Sysno::poll | Sysno::restart_syscall)
-            && self.diverted.contains_key(&key)
-        {
+        let origin = self.diversions.on_entry(user, number);
+        if origin == CallOrigin::Tracer {
             return false;
         }
-        let is_restart = matches!(self.diverted.remove(&key), Some(DivertedCall::Restarting));
         self.tasks.on_entry(number, thread);
+        // The fault must not reach into the next attempt of a store's driver.
+        if number == Sysno::execve && self.tasks.program(thread).is_none() {
+            self.diversions.end_lasting_error();
+        }
+        // The ranges of stores change only while the vCPU is stopped.
+        let must_stop = self.stores.on_call();
         if let Some(interface) = untraced_interface(number)
             && self.untraced_io.len() < UNTRACED_MAX
             && let Some(program) = self.tasks.program(thread)
@@ -192,7 +199,7 @@ impl SyscallTracer {
         let kind = kinds(number, thread, model).into_iter().flatten().next();
         if kind.is_none() && !changes_process(number, thread, model) {
             self.pending.remove(&key);
-            return false;
+            return must_stop;
         }
         if self.pending.len() == PENDING_MAX {
             self.pending.pop_first();
@@ -205,12 +212,84 @@ impl SyscallTracer {
             },
         );
         let Some(kind) = kind else {
-            return false;
+            return must_stop;
         };
         if self.tasks.is_flushing(number, kind, thread) {
-            self.last_sync = self.tasks.describe(number, thread).map(|call| (call, 0));
+            self.last_sync = self.tasks.describe(number, thread).map(|it| FlushingCall {
+                call: it.call,
+                opened_as: it.opened_as,
+                flushes: 0,
+            });
         }
-        !is_restart && self.check_call(vcpu, user, number, CallPhase::Before, now)
+        if origin == CallOrigin::Restart {
+            return must_stop;
+        }
+        self.check_call(vcpu, user, number, CallPhase::Before, &now)
+            || self.replace_call(user, number, kind, &now)
+            || must_stop
+    }
+
+    /// Replaces a call that meets a lasting error, or in the middle of which a trap waits. Returns whether it
+    /// has done so.
+    fn replace_call(
+        &mut self,
+        user: &UserContext<'_>,
+        number: Sysno,
+        kind: CallKind,
+        now: impl Fn() -> VirtTime,
+    ) -> bool {
+        let may_split = kind == CallKind::Write
+            && self.tasks.model.has(ModelRule::AllFileChanges)
+            && self.wants(CallKind::PartialWrite, CallPhase::Before);
+        if !may_split && !self.diversions.has_lasting_error() {
+            return false;
+        }
+        let Some(described) = self.tasks.describe(number, ThreadView(user)) else {
+            return false;
+        };
+        let mut replacement = self.diversions.apply_lasting_error(&described, now());
+        if replacement.is_none() && may_split {
+            replacement = self.split_write(described, now());
+        }
+        self.replacing_call = replacement.and_then(|by| {
+            self.diversions
+                .replace(key_of(user), user.rip, user.regs, by)
+        });
+        self.replacing_call.is_some()
+    }
+
+    /// Returns the first half of a write if a trap is due after that. Otherwise it only reports the chance.
+    fn split_write(&mut self, mut write: DescribedCall, now: VirtTime) -> Option<Replacement> {
+        let cut = write
+            .transfer
+            .as_ref()
+            .and_then(|it| Some(it.cut(it.middle()?)))?;
+        (write.call.kind, write.call.site) = (
+            CallKind::PartialWrite,
+            super::partial_write_site(write.call.site),
+        );
+        let opened_as = write.opened_as.as_deref();
+        let is_due = |trap: &CallTrap| {
+            trap.skip == 0 && trap.matches(&write.call, opened_as, CallPhase::Before)
+        };
+        if !self.traps.values().any(is_due) {
+            self.report(write, CallPhase::Before, now, self.observes_all(), None);
+            return None;
+        }
+        let mut replacement = Replacement::of(cut.calls);
+        replacement.partial_write = Some((write.call.clone(), opened_as.map(str::to_owned)));
+        Some(replacement)
+    }
+
+    /// Whether the vCPU that has just run must get [another call](Self::load_replacement).
+    pub const fn has_replacement(&self) -> bool {
+        self.replacing_call.is_some()
+    }
+
+    pub fn load_replacement(&mut self, regs: &mut [u64; 16]) {
+        if let Some(call) = self.replacing_call.take() {
+            load_call(regs, call);
+        }
     }
 
     /// Handles a return to user mode, from a call or otherwise. Returns whether the machine must stop.
@@ -224,19 +303,24 @@ impl SyscallTracer {
         if self.edges.on_return(key, user.rip, &now) {
             return true;
         }
-        if self.diverted.contains_key(&key) && self.wake(user, now()) {
+        if self.diversions.wake(user, &now) || self.diversions.continue_replacement(user) {
             return false;
         }
-        if let Some(&DivertedCall::Altered {
-            rip,
-            arguments,
-            errno,
-        }) = self.diverted.get(&key)
-            && rip == user.rip
-        {
-            self.diverted.remove(&key);
-            set_arguments(user.regs, arguments);
-            user.regs[RAX] = errno.map_or(user.regs[RAX], |errno| u64::from(errno).wrapping_neg());
+        let replacement = self.diversions.finish_replacement(user);
+        if let Some((call, opened_as)) = replacement.and_then(|it| it.partial_write) {
+            self.pending.remove(&key);
+            let write = DescribedCall {
+                opened_as: opened_as.map(Arc::from),
+                ..call.into()
+            };
+            self.report(
+                write,
+                CallPhase::Before,
+                now(),
+                false,
+                caller(vcpu, user, true),
+            );
+            return self.stop.is_some();
         }
         let thread = ThreadView(user);
         if self.tasks.adopt(thread).is_some() {
@@ -254,40 +338,52 @@ impl SyscallTracer {
             self.tasks.on_return(number, thread);
         }
         let result = user.regs[RAX].cast_signed();
+        if result >= 0 && self.tasks.model.has(ModelRule::AllFileChanges) {
+            self.note_change(number, thread);
+            if let Sysno::mmap | Sysno::mremap = number {
+                // The ranges of stores change only while the vCPU is stopped.
+                return true;
+            }
+        }
         (result >= 0 || result == -EINPROGRESS)
             && self.check_call(vcpu, user, number, CallPhase::After, now)
     }
 
-    /// Continues a diverted call whose sleep has returned. Returns whether there was one.
-    fn wake(&mut self, user: &mut UserContext<'_>, now: VirtTime) -> bool {
-        let key = key_of(user);
-        let Some(&DivertedCall::Sleeping {
-            rip,
-            until,
-            arguments,
-            rax,
-            restarts,
-        }) = self.diverted.get(&key)
-        else {
-            return false;
+    fn note_change(&mut self, number: Sysno, thread: ThreadView<'_>) {
+        let [Some(kind), None] = kinds(number, thread, self.tasks.model) else {
+            return;
         };
-        if rip != user.rip {
-            return false;
+        let Some(path) = self.tasks.changed_path(number, kind, thread) else {
+            return;
+        };
+        let is_covered_by = |noted: &String| match Path::new(noted).parent() {
+            Some(directory) if directory != Path::new("/") => {
+                Path::new(&path).starts_with(directory)
+            }
+            _ => *noted == path,
+        };
+        if self.changed_files.len() < CHANGED_DIRECTORIES_MAX
+            && !VOLATILE_DIRECTORIES
+                .iter()
+                .any(|it| Path::new(&path).starts_with(it))
+            && !self.changed_files.iter().any(is_covered_by)
+        {
+            self.changed_files.insert(path);
         }
-        if now < until {
-            // A signal handler has cut the sleep short.
-            prepare_sleep(user.regs, until.0 - now.0);
-            user.rip = rip.wrapping_sub(SYSCALL_BYTES);
-            return true;
-        }
-        set_arguments(user.regs, arguments);
-        user.regs[RAX] = rax;
-        self.diverted.remove(&key);
-        if restarts {
-            user.rip = rip.wrapping_sub(SYSCALL_BYTES);
-            self.diverted.insert(key, DivertedCall::Restarting);
-        }
-        true
+    }
+
+    const fn observes_all(&self) -> bool {
+        self.observes && self.observes_optional
+    }
+
+    const fn observes_kind(&self, kind: CallKind) -> bool {
+        self.observes && (self.observes_optional || !kind.is_optional())
+    }
+
+    /// Whether such a call is observed, or may fire a trap.
+    fn wants(&self, kind: CallKind, phase: CallPhase) -> bool {
+        self.observes_kind(kind) && kind.observed_phase() == phase
+            || self.traps.values().any(|trap| trap.selects(kind, phase))
     }
 
     fn check_call(
@@ -299,36 +395,60 @@ impl SyscallTracer {
         now: impl Fn() -> VirtTime,
     ) -> bool {
         let thread = ThreadView(user);
-        let observes = |is_optional: bool| {
-            let kinds = kinds(number, thread, self.tasks.model)
-                .into_iter()
-                .flatten();
-            kinds
-                .filter(|kind| kind.is_optional() == is_optional)
-                .any(|kind| kind.observed_phase() == phase)
-        };
-        let (usual, optional) = (
-            self.observes && observes(false),
-            self.observes && self.observes_optional && observes(true),
-        );
-        if !usual && !optional && self.traps.values().all(|trap| trap.phase != phase) {
+        let mut kinds = kinds(number, thread, self.tasks.model)
+            .into_iter()
+            .flatten();
+        // The input of `splice` makes it a receive.
+        if !kinds.any(|kind| self.wants(kind, phase)) && number != Sysno::splice {
             return false;
         }
-        if let Some(call) = self.tasks.describe(number, thread) {
-            let observed = if call.kind.is_optional() {
-                optional
-            } else {
-                usual
-            };
-            self.report(
-                call,
-                phase,
-                now(),
-                observed,
-                Some((vcpu, key_of(user), user.rip)),
-            );
+        if let Some(described) = self.tasks.describe(number, thread) {
+            let kind = described.call.kind;
+            let observed = self.observes_kind(kind) && kind.observed_phase() == phase;
+            let caller = caller(vcpu, user, phase == CallPhase::After);
+            self.report(described, phase, now(), observed, caller);
         }
         self.stop.is_some()
+    }
+
+    /// The addresses of the stores that are observed or trapped. A probe may want `all` of them.
+    pub fn guarded_ranges(&self, all: bool) -> Vec<Range<u64>> {
+        let is_trapped = || {
+            self.traps
+                .values()
+                .any(|it| it.selects(CallKind::Store, CallPhase::Before))
+        };
+        match all || self.observes_all() && self.stores.may_observe() || is_trapped() {
+            true => self.tasks.mapped_ranges(),
+            false => Vec::new(),
+        }
+    }
+
+    /// Handles a thread that is about to store to one of those addresses. Returns whether the store will take
+    /// place, rather than fault and be repeated.
+    pub fn on_store(
+        &mut self,
+        vcpu: u32,
+        user: &UserContext<'_>,
+        address: u64,
+        now: VirtTime,
+    ) -> bool {
+        let (thread, observed) = (
+            ThreadView(user),
+            self.observes_all() && self.stores.may_observe(),
+        );
+        self.stores.on_store(vcpu);
+        let is_writable = thread.space().translate(user.memory, address, true).is_ok();
+        if is_writable && let Some((call, _)) = self.tasks.describe_store(thread, address) {
+            self.report(
+                call.into(),
+                CallPhase::Before,
+                now,
+                observed,
+                caller(vcpu, user, false),
+            );
+        }
+        is_writable
     }
 
     /// The edges that are observed or trapped, in ascending order.
@@ -351,35 +471,43 @@ impl SyscallTracer {
                 site: edge,
             };
             self.report(
-                call,
+                call.into(),
                 CallPhase::After,
                 now,
                 observed,
-                Some((vcpu, key_of(user), user.rip)),
+                caller(vcpu, user, true),
             );
         }
     }
 
-    /// Holds the [released](Self::release) thread if it is at an edge, and returns whether it is.
-    pub fn hold_at_edge(&mut self, ns: u64) -> bool {
+    /// Holds the [released](Self::release) thread if it is at an edge or a store, and returns whether it is.
+    pub fn hold_in_user_mode(&mut self, ns: u64) -> bool {
         let Some(TrapStop {
             until: now,
-            caller: Some((_, key, rip)),
-            is_at_edge: true,
+            caller: Some(caller),
+            is_in_user_mode: true,
             ..
         }) = self.stop
         else {
             return false;
         };
-        self.edges.hold(key, rip, now, ns);
+        self.edges.hold(caller.key, caller.rip, now, ns);
         true
     }
 
     /// Handles a disk flush that is about to complete.
     pub fn on_flush(&mut self, now: VirtTime, unflushed_pages: impl FnOnce() -> u64) {
-        if let Some((call, flushes @ ..FLUSHES_MAX)) = &mut self.last_sync {
-            *flushes += 1;
-            let (call, phase) = (call.clone(), CallPhase::Flush(*flushes));
+        if let Some(sync) = self
+            .last_sync
+            .as_mut()
+            .filter(|it| it.flushes < FLUSHES_MAX)
+        {
+            sync.flushes += 1;
+            let phase = CallPhase::Flush(sync.flushes);
+            let call = DescribedCall {
+                opened_as: sync.opened_as.clone(),
+                ..sync.call.clone().into()
+            };
             if let Some(event) = self.report(call, phase, now, self.observes, None) {
                 event.unflushed_pages = unflushed_pages();
             }
@@ -389,23 +517,28 @@ impl SyscallTracer {
     /// Fires the traps that are due, and records an event if there are any or if the call is `observed`.
     fn report(
         &mut self,
-        call: TracedCall,
+        described: DescribedCall,
         phase: CallPhase,
         time: VirtTime,
         observed: bool,
-        caller: Option<(u32, CallKey, u64)>,
+        caller: Option<StoppedCaller>,
     ) -> Option<&mut CallEvent> {
         let fires = |_: &u64, trap: &mut CallTrap| {
             let skip = trap.skip.saturating_sub(1);
-            trap.matches(&call, phase) && std::mem::replace(&mut trap.skip, skip) == 0
+            trap.matches(&described.call, described.opened_as.as_deref(), phase)
+                && std::mem::replace(&mut trap.skip, skip) == 0
         };
         let traps: Vec<u64> = self.traps.extract_if(.., fires).map(|(id, _)| id).collect();
         if !traps.is_empty() {
             self.stop = Some(TrapStop {
                 until: time.after(STOP_MAX_NS),
-                phase,
                 caller,
-                is_at_edge: call.kind == CallKind::Edge,
+                is_in_user_mode: matches!(described.call.kind, CallKind::Edge | CallKind::Store),
+                options: self
+                    .tasks
+                    .model
+                    .has(ModelRule::PageErrors)
+                    .then(|| ErrorOptions::of(&described)),
             });
         } else if !observed {
             return None;
@@ -413,16 +546,17 @@ impl SyscallTracer {
         Some(self.events.push_mut(CallEvent {
             node: 0,
             time,
-            call,
+            call: described.call,
             phase,
             unflushed_pages: 0,
             traps,
+            traits: described.traits,
         }))
     }
 
     /// When the machine continues, if a trap has stopped it.
     pub fn stopped_until(&self) -> Option<VirtTime> {
-        self.stop.map(|stop| stop.until)
+        self.stop.as_ref().map(|stop| stop.until)
     }
 
     /// Ends a stop that has expired. Returns whether it was at a flush, which must not be reported again.
@@ -434,59 +568,32 @@ impl SyscallTracer {
     pub fn release(&mut self, now: VirtTime) -> Option<u32> {
         let stop = self.stop.as_mut()?;
         stop.until = now;
-        stop.caller.map(|(vcpu, ..)| vcpu)
+        stop.caller.map(|caller| caller.vcpu)
     }
 
     /// Rewrites the registers of the [released](Self::release) call to give it its `fate`.
     pub fn divert(&mut self, fate: CallFate, regs: &mut [u64; 16], next_rip: &mut u64) {
         let Some(TrapStop {
-            until: now,
-            phase,
-            caller: Some((_, key, rip)),
+            until,
+            caller: Some(caller),
+            options,
             ..
-        }) = self.stop
+        }) = self.stop.clone()
         else {
             return;
         };
-        if phase == CallPhase::Before && fate.hold_ns == 0 && (fate.is_short || fate.drops_pages) {
-            let arguments = std::array::from_fn(|index| regs[ARGUMENTS[index]]);
-            let errno = fate.errno.filter(|_| fate.drops_pages);
-            self.diverted.insert(
-                key,
-                DivertedCall::Altered {
-                    rip,
-                    arguments,
-                    errno,
-                },
-            );
-            if errno.is_none() {
-                return shorten_write(regs);
-            }
-            // A real sync would commit the journal, and an error there would abort the file system.
-            regs[RAX] = Sysno::sync_file_range as u64;
-            return set_arguments(regs, [arguments[0], 0, 0, WRITE_AND_WAIT]);
-        }
-        let sleeping = DivertedCall::Sleeping {
-            rip,
-            until: now.after(fate.hold_ns),
-            arguments: std::array::from_fn(|index| regs[ARGUMENTS[index]]),
-            rax: fate
-                .errno
-                .map_or(regs[RAX], |errno| u64::from(errno).wrapping_neg()),
-            restarts: phase == CallPhase::Before && fate.errno.is_none(),
-        };
-        self.pending.remove(&key);
-        self.diverted.insert(key, sleeping);
-        prepare_sleep(regs, fate.hold_ns);
-        if phase == CallPhase::After {
-            *next_rip = rip.wrapping_sub(SYSCALL_BYTES);
+        if !self
+            .diversions
+            .divert((caller, until), fate, options, regs, next_rip)
+        {
+            self.pending.remove(&caller.key);
         }
     }
 
     pub fn validate(&self, vcpus: u32) -> Validity {
-        let caller = self.stop.and_then(|stop| stop.caller);
+        let caller = self.stop.as_ref().and_then(|stop| stop.caller);
         require(
-            caller.is_none_or(|(vcpu, ..)| vcpu < vcpus),
+            caller.is_none_or(|caller| caller.vcpu < vcpus),
             "a trap has stopped an unknown vCPU",
         )?;
         require(

@@ -147,6 +147,19 @@ impl World {
             .map(String::as_str)
     }
 
+    /// Files that a node's programs have changed outside its volatile directories, about one per directory.
+    #[doc(hidden)]
+    pub fn changed_files(&self, node: usize) -> impl Iterator<Item = &str> {
+        let tracer = self
+            .nodes
+            .get(node)
+            .and_then(|node| node.state.tracer.as_ref());
+        tracer
+            .into_iter()
+            .flat_map(|tracer| &tracer.changed_files)
+            .map(String::as_str)
+    }
+
     /// The number of threads of a node's programs, or zero if that is unknown.
     #[doc(hidden)]
     pub fn thread_count(&self, node: usize) -> u64 {

@@ -61,6 +61,8 @@ pub(crate) enum PendingFault {
     /// A store to a page shared with another vCPU, before which the CPU must pause. Invisible to
     /// the guest.
     Contested,
+    /// Not an exception: user code is about to store to this [guarded](Cpu::guard_stores) address.
+    Guarded(u64),
     /// The guest used a feature that the CPU does not implement.
     Unimplemented(String),
 }
@@ -172,6 +174,8 @@ pub struct Cpu {
     /// Sorted RAM offsets of the pages shared with other vCPUs. The CPU pauses before storing to
     /// one.
     pub(crate) shared_pages: Vec<u64>,
+    /// The linear ranges of [`Cpu::guard_stores`].
+    pub(crate) guarded_ranges: Vec<std::ops::Range<u64>>,
     /// Whether loads from those pages pause too.
     pub(crate) pause_on_loads: bool,
     /// A single-step trap is due because SYSCALL or SYSRET left TF set.
@@ -264,6 +268,7 @@ impl Cpu {
             no_step_trap: false,
             pause_on_atomics: false,
             shared_pages: Vec::new(),
+            guarded_ranges: Vec::new(),
             pause_on_loads: false,
             trap_due: false,
             debug_trap: false,

@@ -126,6 +126,10 @@ impl Cpu {
                     PendingFault::NotCanonical if self.fault_is_stack => (vector::SS, Some(0)),
                     PendingFault::NotCanonical => (vector::GP, Some(0)),
                     PendingFault::Contested => return Err(CpuExit::Paused),
+                    PendingFault::Guarded(address) => {
+                        self.report_guarded_store(address);
+                        return Err(CpuExit::Stop);
+                    }
                     PendingFault::Unimplemented(what) => return Err(self.unimplemented(what)),
                 };
             let (vector, error) = match first {

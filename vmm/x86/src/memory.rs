@@ -301,6 +301,12 @@ impl CpuMemory {
         written
     }
 
+    /// The pages that [`Self::take_written`] would return.
+    #[doc(hidden)]
+    pub fn written(&self) -> &[u32] {
+        &self.written
+    }
+
     /// Restores the page at `offset` to `content`, and returns whether it changed. Unlike a store,
     /// this does not mark the page dirty, and invalidates its decoded code only if it changed.
     ///

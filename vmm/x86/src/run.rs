@@ -55,6 +55,7 @@ impl Cpu {
         self.age_traces(self.retired().wrapping_sub(before));
         self.detach();
         self.shared_pages.clear();
+        self.guarded_ranges.clear();
         if std::mem::take(&mut self.pause_on_loads) {
             self.tlb.set_slow_loads(&[]);
         }

@@ -100,6 +100,7 @@ impl Cpu {
             coverage_enabled: _,
             pause_on_atomics: _,
             shared_pages: _,
+            guarded_ranges: _,
             pause_on_loads: _,
             host_breakpoints: _,
             tracked_pages: _,

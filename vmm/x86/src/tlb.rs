@@ -315,6 +315,11 @@ impl Tlb {
         self.protect_where(|entry| entry.tag == page);
     }
 
+    /// Makes stores to these ranges of linear addresses take the slow path.
+    pub(crate) fn protect_ranges(&mut self, ranges: &[std::ops::Range<u64>]) {
+        self.protect_where(|entry| ranges.iter().any(|range| range.contains(&entry.tag)));
+    }
+
     /// Makes all stores take the slow path once.
     pub(crate) fn protect_all(&mut self) {
         self.protect_where(|_| true);

@@ -4,6 +4,8 @@
 //! guest's debug registers, so the caller must restore a snapshot afterwards (see
 //! [`Cpu::restore`]). Nothing else is visible to the guest.
 
+use std::ops::Range;
+
 use crate::cpu::Cpu;
 use crate::flags;
 use crate::memory::PAGE_SIZE;
@@ -82,6 +84,19 @@ impl Cpu {
     /// Whether a tracked page may have been written since the last call.
     pub fn take_tracked_write(&mut self) -> bool {
         std::mem::take(&mut self.tracked_page_written)
+    }
+
+    /// Makes the next [`Cpu::run`] stop before a user-mode store to these whole pages of any address space,
+    /// and report it to the [bus](crate::Bus::guarded_store).
+    #[doc(hidden)]
+    pub fn guard_stores(&mut self, ranges: Vec<Range<u64>>) {
+        self.tlb.protect_ranges(&ranges);
+        self.guarded_ranges = ranges;
+    }
+
+    #[inline]
+    pub(crate) fn is_guarded(&self, linear: u64) -> bool {
+        self.guarded_ranges.iter().any(|it| it.contains(&linear))
     }
 
     pub(crate) fn is_tracked(&self, linear: u64) -> bool {

@@ -56,6 +56,13 @@ impl Cpu {
         }
     }
 
+    #[cold]
+    pub(crate) fn report_guarded_store(&mut self, address: u64) {
+        self.report_thread(self.rip, |bus, at, user| {
+            bus.guarded_store(at, user, address)
+        });
+    }
+
     fn report_thread(
         &mut self,
         rip: u64,

@@ -399,6 +399,10 @@ impl Cpu {
         kind: AccessKind,
         user: bool,
     ) -> ExecResult<PhysicalTarget> {
+        if kind == AccessKind::Write && user && self.is_guarded(linear) {
+            self.fault = PendingFault::Guarded(linear);
+            return Err(FaultRaised);
+        }
         let tracked = kind == AccessKind::Write && self.is_tracked(linear);
         self.tracked_page_written |= tracked;
         if let Some(add) = self.tlb.find(kind, user, linear) {
