@@ -8,16 +8,15 @@ use std::{fs, io};
 use chaosrun_simulator::internal::HOST_FILES_VARIABLE;
 
 use super::root::{StagedRoot, start_of};
-use super::{CrashTestError, ProgramSource, host_files, node, python, versions};
+use super::words::{self, SEPARATORS, ShellWord, quoted};
+use super::{CrashTestError, ProgramSource, host_files, node, python, runtimes, versions};
 
 /// The directory of links to the programs that were found in the host's `PATH`.
 const LINKS: &str = "/chaosrun-bin";
-const SCRIPT_EXTENSIONS: [&str; 13] = [
-    "sh", "bash", "py", "pl", "rb", "js", "mjs", "cjs", "ts", "lua", "php", "sql", "jar",
+const SCRIPT_EXTENSIONS: [&str; 14] = [
+    "sh", "bash", "py", "pl", "rb", "js", "mjs", "cjs", "ts", "lua", "php", "sql", "jar", "java",
 ];
 const MAX_SCRIPT_BYTES: u64 = 1 << 20;
-/// The characters that end a word of a command.
-const SEPARATORS: &str = " \t\r\n;|&()<>`'\"=";
 
 /// What a scenario needs to know about the copied files.
 pub(super) struct StagedPrograms {
@@ -38,6 +37,10 @@ pub(super) struct ProgramCollector {
     guest_dirs: &'static [&'static str],
     env: BTreeMap<String, String>,
     own_files: BTreeSet<PathBuf>,
+    /// Those of them that a shell reads with `.` or `source`.
+    sourced: BTreeSet<PathBuf>,
+    /// Whether a command tells Java where its classes are.
+    has_class_path: bool,
     /// The relative names in commands that have become paths of the host.
     replaced: BTreeSet<String>,
     /// The words that have been looked up, and the scripts that have been read.
@@ -94,28 +97,6 @@ fn absolute(path: &Path) -> io::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of
-/// `sh -c`, it is quoted for both shells.
-fn quoted(path: &str, before: &str) -> String {
-    let is_closed_by = |quote: &&str| shlex::split(&format!("{before}{quote}")).is_some();
-    let open = ["", "'", "\""]
-        .into_iter()
-        .find(is_closed_by)
-        .unwrap_or_default();
-    let mut starts = before.rmatch_indices(open).filter(|_| !open.is_empty());
-    let start = starts.find(|(at, _)| shlex::split(&before[..*at]).is_some());
-    let path = &match start {
-        Some((at, _)) if before[..at].trim_end().ends_with("sh -c") => {
-            quoted(path, &before[at + 1..])
-        }
-        _ => path.to_owned(),
-    };
-    match shlex::try_quote(path) {
-        Ok(word) if word != *path => format!("{open}{word}{open}"),
-        _ => path.to_owned(),
-    }
-}
-
 impl ProgramCollector {
     pub fn new(
         root: &Path,
@@ -133,6 +114,8 @@ impl ProgramCollector {
             },
             env: env.iter().cloned().collect(),
             own_files: BTreeSet::new(),
+            sourced: BTreeSet::new(),
+            has_class_path: false,
             replaced: BTreeSet::new(),
             seen: BTreeSet::new(),
             interpreters: BTreeMap::new(),
@@ -159,6 +142,35 @@ impl ProgramCollector {
         self.add_program(&path, true)
     }
 
+    /// Adds a file that a shell reads, whatever its name and mode are. Returns its path.
+    fn add_sourced(&mut self, path: &Path) -> Result<String, CrashTestError> {
+        let path = absolute(path).map_err(CrashTestError::at(path))?;
+        self.sourced.insert(path.clone());
+        self.add_file(&path)?;
+        Ok(path.to_string_lossy().into_owned())
+    }
+
+    /// Adds the archives and classes of Java's class path, and returns it with absolute paths.
+    fn add_class_path(&mut self, list: &str) -> Result<String, CrashTestError> {
+        self.has_class_path = true;
+        let mut entries = Vec::new();
+        for entry in list.split(':') {
+            let place = Path::new(entry.strip_suffix('*').unwrap_or(entry));
+            let Some(path) = absolute(place)
+                .ok()
+                .filter(|it| it.exists() && self.is_on_host(entry))
+            else {
+                entries.push(entry.to_owned());
+                continue;
+            };
+            self.root.add(&path, &runtimes::is_no_class)?;
+            let wildcard = if entry.ends_with('*') { "/*" } else { "" };
+            entries.push(format!("{}{wildcard}", path.display()));
+            self.own_files.insert(path);
+        }
+        Ok(entries.join(":"))
+    }
+
     /// Adds what a command needs. Returns it with absolute paths, because it runs in the data directory.
     pub fn add_command(&mut self, command: &str) -> Result<String, CrashTestError> {
         self.add_words(command, |_| true)
@@ -167,20 +179,35 @@ impl ProgramCollector {
     fn add_words(
         &mut self,
         command: &str,
-        is_wanted: fn(&str) -> bool,
+        is_wanted: fn(&ShellWord<'_>) -> bool,
     ) -> Result<String, CrashTestError> {
         let mut rewritten = String::new();
-        for piece in command.split_inclusive(|letter| SEPARATORS.contains(letter)) {
-            let word = piece.trim_end_matches(|letter| SEPARATORS.contains(letter));
-            let added = is_wanted(word).then(|| self.add_word(word));
-            match added.transpose()?.flatten() {
-                Some(path) if !word.starts_with('/') => {
-                    rewritten += &quoted(&path, &rewritten);
-                    self.replaced.extend(host_files::data_name(word));
+        for word in words::split(command, |text| Path::new(text).is_file()) {
+            rewritten += word.gap;
+            let name = &*word.name;
+            let path = match Path::new(name) {
+                _ if !is_wanted(&word) => None,
+                _ if word.is_class_path() => {
+                    // It may be a variable, which quotes would keep from expanding.
+                    Some(self.add_class_path(name)?).filter(|list| list != name)
                 }
-                _ => rewritten += word,
+                file if word.is_sourced()
+                    && file.is_file()
+                    && !file.starts_with("/etc")
+                    && self.is_on_host(name) =>
+                {
+                    Some(self.add_sourced(file)?)
+                }
+                _ => self.add_word(name)?,
+            };
+            match path {
+                Some(path) if !name.starts_with('/') => {
+                    rewritten += &quoted(&path, &rewritten);
+                    self.replaced
+                        .extend(host_files::data_name(name).filter(|_| !word.is_class_path()));
+                }
+                _ => rewritten += word.text,
             }
-            rewritten += &piece[word.len()..];
         }
         Ok(rewritten)
     }
@@ -217,8 +244,11 @@ impl ProgramCollector {
                 "build it first, or make it executable with `chmod +x`",
             ));
         }
+        let mut is_class_path = false;
         for (index, word) in words.iter_mut().enumerate() {
-            if let Some(path) = self.add_word(word)? {
+            if std::mem::replace(&mut is_class_path, words::precedes_class_path(word)) {
+                *word = self.add_class_path(word)?;
+            } else if let Some(path) = self.add_word(word)? {
                 self.replaced
                     .extend(host_files::data_name(word).filter(|_| index > 0));
                 *word = path;
@@ -251,6 +281,7 @@ impl ProgramCollector {
 
     /// Adds the program that a word of the user's may name. Returns its path, if the word is one.
     fn add_word(&mut self, word: &str) -> Result<Option<String>, CrashTestError> {
+        self.has_class_path |= word == "-jar";
         match own_program(word).filter(|_| self.is_on_host(word)) {
             // That of a virtual environment is often named by its path.
             Some(path)
@@ -311,6 +342,9 @@ impl ProgramCollector {
                 self.root.add(&data, &|_| false)?;
             }
         }
+        if self.uses_host && start_of(&real, 4) == b"\x7fELF" {
+            runtimes::add(&mut self.root, &real)?;
+        }
         let start = String::from_utf8_lossy(&start_of(path, 256)).into_owned();
         // pip starts a script with a shell if the path of its interpreter is long.
         let names = |language| {
@@ -321,10 +355,28 @@ impl ProgramCollector {
         } else if has_extension(path, &node::EXTENSIONS) || names("node") {
             self.node_scripts.push(path.to_owned());
         }
-        let is_shell = has_extension(path, &["sh", "bash"]);
-        if !is_shell && start_of(path, 2) != b"#!" {
-            return Ok(());
+        for (language, extensions) in [("perl", &["pl", "pm"][..]), ("ruby", &["rb"])] {
+            if is_own && (has_extension(path, extensions) || names(language)) {
+                for module in runtimes::neighbors(path, extensions) {
+                    self.root.add(&module, &|_| false)?;
+                    self.own_files.insert(module);
+                }
+            }
         }
+        let is_shell = has_extension(path, &["sh", "bash"]) || self.sourced.contains(path);
+        match is_shell || start.starts_with("#!") {
+            true => self.add_script(path, &real, (is_own, is_shell)),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds a script's interpreter, and what the words of the user's shell scripts name.
+    fn add_script(
+        &mut self,
+        path: &Path,
+        real: &Path,
+        (is_own, is_shell): (bool, bool),
+    ) -> Result<(), CrashTestError> {
         let text = String::from_utf8_lossy(&start_of(path, MAX_SCRIPT_BYTES)).into_owned();
         let first = text
             .lines()
@@ -336,16 +388,21 @@ impl ProgramCollector {
         let lines = text
             .lines()
             .filter(|line| searches && !line.trim_start().starts_with('#'));
-        for word in lines
+        // A script finds its neighbors through `$0`.
+        let neighbor_of = |word: &str| Some(path.with_file_name(word.rsplit_once('/')?.1));
+        let is_file = |text: &str| neighbor_of(text).is_some_and(|it| it.is_file());
+        for found in lines
             .chain([first])
-            .flat_map(|line| line.split(|letter| SEPARATORS.contains(letter)))
+            .flat_map(|line| words::split(line, is_file))
         {
+            let word = &*found.name;
             let name = word.rsplit('/').next().unwrap_or_default();
-            // A script finds its neighbors through `$0`.
-            let neighbor = word
-                .contains('/')
-                .then(|| own_program(&path.with_file_name(name).to_string_lossy()));
-            if let Some(neighbor) = neighbor.flatten().filter(|_| searches) {
+            let neighbor = neighbor_of(word).filter(|it| searches && it.is_file());
+            if let Some(neighbor) = neighbor.as_ref().filter(|_| found.is_in_source_command) {
+                self.add_sourced(neighbor)?;
+            } else if let Some(neighbor) =
+                neighbor.and_then(|it| own_program(&it.to_string_lossy()))
+            {
                 self.add_file(&neighbor)?;
             } else if !word.starts_with('/') || !self.uses_host || !is_executable(Path::new(word)) {
                 self.add_name(word)?;
@@ -356,32 +413,31 @@ impl ProgramCollector {
             }
         }
         if searches {
-            self.resolve_in_script(&real, &text)?;
+            self.resolve_in_script(real, &text)?;
         }
         Ok(())
     }
 
     /// Makes the paths of executables absolute in the copy of a shell script, unless it changes directory.
     fn resolve_in_script(&mut self, script: &Path, text: &str) -> Result<(), CrashTestError> {
-        let has_word = |line: &str, is_wanted: fn(&str) -> bool| {
-            !line.trim_start().starts_with('#')
-                && line
-                    .split(|letter| SEPARATORS.contains(letter))
-                    .any(is_wanted)
-        };
+        let is_code = |line: &&str| !line.trim_start().starts_with('#');
+        let mut all_words = text
+            .lines()
+            .filter(is_code)
+            .flat_map(|line| line.split(|it| SEPARATORS.contains(it)));
         let is_whole = start_of(script, MAX_SCRIPT_BYTES + 1) == text.as_bytes();
-        if !is_whole
-            || text
-                .lines()
-                .any(|line| has_word(line, |word| ["cd", "pushd"].contains(&word)))
-        {
+        if !is_whole || all_words.any(|word| ["cd", "pushd"].contains(&word)) {
             return Ok(());
         }
         // A name such as `dump.sql` may be data, which must stay on the tested disk.
-        let is_program = |word: &str| word.find('/') > Some(0) && is_executable(Path::new(word));
+        let is_program = |word: &ShellWord<'_>| {
+            word.is_sourced()
+                || word.is_class_path()
+                || word.name.find('/') > Some(0) && is_executable(Path::new(&word.name))
+        };
         let mut resolved = String::new();
         for line in text.split_inclusive('\n') {
-            match has_word(line, is_program) {
+            match is_code(&line) {
                 true => resolved += &self.add_words(line, is_program)?,
                 false => resolved += line,
             }
@@ -397,8 +453,35 @@ impl ProgramCollector {
             .map_err(CrashTestError::at(&copy))
     }
 
+    /// Completes a root of the host's programs, and returns its variables.
+    fn add_system_files(
+        &mut self,
+        home: &str,
+    ) -> Result<Vec<(&'static str, String)>, CrashTestError> {
+        let mut variables = vec![("PATH", format!("{LINKS}:/usr/local/bin:/usr/bin:/bin"))];
+        for name in runtimes::VARIABLES.into_iter().chain(["LD_LIBRARY_PATH"]) {
+            variables.extend(std::env::var(name).map(|value| (name, value)));
+        }
+        if self.seen.contains("java") && !self.has_class_path {
+            let list = std::env::var("CLASSPATH").unwrap_or_else(|_| ".".to_owned());
+            variables.push(("CLASSPATH", self.add_class_path(&list)?));
+        }
+        self.root.add_libraries()?;
+        let etc = self.root.place(Path::new("/etc"));
+        for (name, text) in [
+            ("passwd", &*format!("root:x:0:0:root:{home}:/bin/sh\n")),
+            ("group", "root:x:0:\n"),
+            ("hosts", "127.0.0.1 localhost store\n"),
+        ] {
+            fs::create_dir_all(&etc)
+                .and_then(|()| fs::write(etc.join(name), text))
+                .map_err(CrashTestError::at(&etc))?;
+        }
+        Ok(variables)
+    }
+
     pub fn finish(mut self) -> Result<StagedPrograms, CrashTestError> {
-        let mut defaults = BTreeMap::from([("HOME", "/tmp".to_owned())]);
+        let mut defaults = BTreeMap::new();
         if !self.replaced.is_empty() {
             let here = absolute(Path::new(".")).map_err(CrashTestError::at(Path::new(".")))?;
             let here = here.to_string_lossy();
@@ -419,8 +502,10 @@ impl ProgramCollector {
             defaults.insert("PYTHONPATH", found.path.join(":"));
         }
         let earlier = BTreeSet::from_iter(self.root.paths().map(Path::to_owned));
-        self.versions
-            .extend(node::add(&mut self.root, self.node_scripts)?);
+        self.versions.extend(node::add(
+            &mut self.root,
+            std::mem::take(&mut self.node_scripts),
+        )?);
         let modules = self.root.paths().filter(|path| !earlier.contains(*path));
         self.own_files.extend(modules.map(|path| {
             // Packages may be links to their neighbors.
@@ -430,20 +515,15 @@ impl ProgramCollector {
                 .last();
             outermost.unwrap_or(path).to_owned()
         }));
+        // A disk for the home directory gets a copy of its files, which may be a whole interpreter.
+        let home = if self.root.place(Path::new("/root")).exists() {
+            "/home/root"
+        } else {
+            "/root"
+        };
+        defaults.insert("HOME", home.to_owned());
         if self.uses_host {
-            self.root.add_libraries()?;
-            let etc = self.root.place(Path::new("/etc"));
-            let accounts = [
-                ("passwd", "root:x:0:0:root:/tmp:/bin/sh\n"),
-                ("group", "root:x:0:\n"),
-            ];
-            for (name, text) in accounts {
-                fs::create_dir_all(&etc)
-                    .and_then(|()| fs::write(etc.join(name), text))
-                    .map_err(CrashTestError::at(&etc))?;
-            }
-            defaults.insert("PATH", format!("{LINKS}:/usr/local/bin:/usr/bin:/bin"));
-            defaults.extend(std::env::var("LD_LIBRARY_PATH").map(|path| ("LD_LIBRARY_PATH", path)));
+            defaults.extend(self.add_system_files(home)?);
         }
         let mut env = BTreeMap::from_iter(
             defaults

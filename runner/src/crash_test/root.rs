@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use super::CrashTestError;
+use crate::input_dir::INPUT_PREFIX;
 
 /// The limits on a copy, which the node keeps in memory.
 const MAX_BYTES: u64 = 2 << 30;
@@ -73,6 +74,17 @@ impl StagedRoot {
         Ok(real)
     }
 
+    /// Whether an entry of a directory leads to the copy itself, or to the reports beside it.
+    fn is_output(&self, entry: &Path) -> bool {
+        let (Some(out), Ok(real)) = (self.root.ancestors().nth(2), entry.canonicalize()) else {
+            return false;
+        };
+        let first = real.strip_prefix(out).ok().map(|rest| rest.iter().next());
+        first.is_some_and(|name| {
+            name.is_none_or(|it| it.as_encoded_bytes().starts_with(INPUT_PREFIX.as_bytes()))
+        }) || real.starts_with(&self.root)
+    }
+
     /// Copies a file or directory, without the entries that `skips` selects.
     pub fn add(
         &mut self,
@@ -83,13 +95,7 @@ impl StagedRoot {
         let Ok(metadata) = real.metadata() else {
             return Ok(());
         };
-        // The copy itself may be in a directory that is copied, beside the reports.
-        let is_output = self
-            .root
-            .ancestors()
-            .nth(2)
-            .is_some_and(|out| real.starts_with(out));
-        if is_output || !self.copied.insert(real.clone()) {
+        if !self.copied.insert(real.clone()) {
             return Ok(());
         }
         self.bytes += metadata.len();
@@ -105,11 +111,9 @@ impl StagedRoot {
         }
         if metadata.is_dir() {
             let entries = fs::read_dir(&real).map_err(CrashTestError::at(&real))?;
-            let mut wanted = entries
-                .flatten()
-                .map(|entry| entry.path())
-                .filter(|path| !skips(path));
-            return wanted.try_for_each(|path| self.add(&path, skips));
+            let paths = entries.flatten().map(|entry| entry.path());
+            let wanted = Vec::from_iter(paths.filter(|path| !skips(path) && !self.is_output(path)));
+            return wanted.iter().try_for_each(|path| self.add(path, skips));
         }
         if metadata.is_file() {
             fs::copy(&real, self.place(&real)).map_err(CrashTestError::at(&real))?;
