@@ -5,6 +5,7 @@
 mod adapter;
 mod canary;
 mod commands;
+mod directories;
 mod driver_disk;
 mod key_value;
 mod load;
@@ -12,6 +13,7 @@ mod node;
 mod output_pipe;
 mod program;
 mod reply;
+mod temporary;
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +23,9 @@ use chaosrun_protocol::store::StoreCanary;
 use chaosrun_sdk::lifecycle;
 use chaosrun_sdk::serde_json::{Value, json};
 
+use directories::StoreDirectories;
 use driver_disk::DriverDisk;
+use temporary::TemporaryFiles;
 
 /// The name under which this program makes a call that the host traces.
 pub const IDLE_PROGRAM: &str = "chaosrun-idle";
@@ -48,6 +52,12 @@ impl From<String> for StoreProblem {
 struct StoreDriver<'a> {
     settings: &'a Value,
     directory: &'a Path,
+    /// That one, and the node's other disks.
+    directories: StoreDirectories<'a>,
+    /// Whether the page cache may hold what a failed sync has not stored.
+    has_stale_cache: bool,
+    /// The temporary files that existed before the first command.
+    temporary: TemporaryFiles,
     timeout: Duration,
     /// The number of problems since the last verification.
     problems: u32,
@@ -67,13 +77,15 @@ impl StoreDriver<'_> {
         let mut command = Command::new(program);
         command
             .current_dir(self.directory)
-            .env("PYTHONUNBUFFERED", "1");
+            .env("PYTHONUNBUFFERED", "1")
+            // Python's cache beside a script would count as the store's data.
+            .env("PYTHONDONTWRITEBYTECODE", "1");
         command
     }
 
     /// Reports a problem. If the file system accepts no writes, it reboots the node, as an operator would.
     fn fail(&self, StoreProblem { error, output }: StoreProblem) {
-        let is_unwritable = node::is_unwritable(self.directory);
+        let is_unwritable = self.directories.all().any(node::is_unwritable);
         self.report(
             "failed",
             json!({ "error": error, "output": output, "is_unwritable": is_unwritable }),
@@ -101,17 +113,25 @@ impl StoreDriver<'_> {
     fn strike_canary(&mut self) {
         if let Some(Err(error)) = self
             .canary
-            .take()
-            .map(|it| canary::strike(it, self.directory))
+            .take_if(|it| *it != StoreCanary::Reboot)
+            .map(|it| canary::strike(it, &self.directories))
         {
             self.give_up(&format!("cannot change the store's files: {error}"));
         }
     }
 
-    /// Prepares for the next attempt after a problem.
+    fn evict(&mut self) {
+        self.directories.all().for_each(node::evict);
+        self.has_stale_cache = false;
+    }
+
+    /// Prepares for the next attempt after a problem. The first one finds the page cache as it is.
     fn back_off(&mut self) {
         self.offer_crash();
-        node::evict(self.directory);
+        match self.problems {
+            0 => self.has_stale_cache = true,
+            _ => self.evict(),
+        }
         std::thread::sleep(Duration::from_millis((1 << self.problems.min(10)) - 1));
         self.problems += 1;
     }
@@ -143,24 +163,43 @@ fn abort(why: &str) -> ! {
 
 pub fn drive(settings: &Value) -> ! {
     chaosrun_sdk::init();
+    let directory = Path::new(settings["directory"].as_str().unwrap_or("/"));
+    let others = settings["other_directories"]
+        .as_array()
+        .into_iter()
+        .flatten();
     let mut driver = StoreDriver {
         settings,
-        directory: Path::new(settings["directory"].as_str().unwrap_or("/")),
+        directory,
+        directories: StoreDirectories::new(
+            directory,
+            others.filter_map(Value::as_str).map(Path::new).collect(),
+        ),
+        has_stale_cache: false,
+        temporary: TemporaryFiles::default(),
         timeout: Duration::from_nanos(settings["timeout_ns"].as_u64().unwrap_or(0)),
         problems: 0,
         canary: None,
     };
-    let prepare = || {
-        node::enter(settings["chroot"].as_str(), driver.directory)?;
-        settings["disk"].as_str().map(DriverDisk::open).transpose()
+    let (root, mut is_first) = (settings["chroot"].as_str(), false);
+    let mut prepare = || {
+        let disk = settings["disk"]
+            .as_str()
+            .map(DriverDisk::open)
+            .transpose()?;
+        is_first = disk.as_ref().is_some_and(|disk| !disk.has_started());
+        if is_first {
+            driver.directories.fill(root)?;
+        }
+        node::enter(root, &driver.directories)?;
+        Ok(disk)
     };
     let disk = prepare().unwrap_or_else(|error: std::io::Error| {
         abort(&format!("cannot prepare the node: {error}"))
     });
-    let is_first = disk.as_ref().is_some_and(|disk| !disk.has_started());
     let mut setup = Ok(());
     if let Some(disk) = disk.as_ref().filter(|_| is_first) {
-        _ = std::fs::remove_dir(driver.directory.join("lost+found"));
+        driver.temporary = TemporaryFiles::list();
         setup = commands::set_up(&driver);
         node::sync();
         disk.mark_started()
@@ -171,7 +210,7 @@ pub fn drive(settings: &Value) -> ! {
         std::thread::sleep(READY_DELAY);
     }
     if is_first {
-        driver.canary = canary::prepare(driver.directory)
+        driver.canary = canary::prepare(&driver.directories)
             .unwrap_or_else(|error| driver.give_up(&format!("cannot copy the store: {error}")));
     }
     match (setup, &disk) {

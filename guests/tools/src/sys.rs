@@ -23,6 +23,21 @@ pub fn mount(kind: &CStr, at: &str) -> io::Result<()> {
 
 /// Makes a directory and the mounts below it appear at another path too.
 pub fn bind(from: &str, to: &str) -> io::Result<()> {
+    bind_with(from, to, libc::MS_REC)
+}
+
+/// Like [`bind`], without the mounts below `from`.
+pub fn bind_one(from: &str, to: &str) -> io::Result<()> {
+    bind_with(from, to, 0)
+}
+
+pub fn unmount(path: &str) -> io::Result<()> {
+    let path = CString::new(path)?;
+    // SAFETY: the path is NUL-terminated and outlives the call.
+    check(unsafe { libc::umount(path.as_ptr()) }).map(drop)
+}
+
+fn bind_with(from: &str, to: &str, flags: libc::c_ulong) -> io::Result<()> {
     let (from, to) = (CString::new(from)?, CString::new(to)?);
     // SAFETY: the paths are NUL-terminated and outlive the call, and a bind mount ignores the null pointers.
     check(unsafe {
@@ -30,7 +45,7 @@ pub fn bind(from: &str, to: &str) -> io::Result<()> {
             from.as_ptr(),
             to.as_ptr(),
             null(),
-            libc::MS_BIND | libc::MS_REC,
+            libc::MS_BIND | flags,
             null(),
         )
     })

@@ -29,7 +29,7 @@ pub use crate::run::logs::notes::{
 };
 pub use crate::run::monitor::evidence::flood_errors;
 pub use crate::run::outcome::network_summaries;
+pub use crate::run::outside_changes::OutsideChangeProbe;
 pub use crate::run::outside_changes::host_files::{HOST_FILES_VARIABLE, host_files};
-pub use crate::run::outside_changes::{ChangedObject, OutsideChange, OutsideChangeProbe};
 pub use crate::shard::ShardId;
 pub use crate::validation::require;

@@ -15,6 +15,7 @@ use crate::artifact::node_image::NodeImage;
 use crate::outcome::model::{PropertyResult, RunReport, Verdict};
 use crate::plan::{ModelRule, Plan};
 use crate::property::CheckResult;
+pub(super) use store::with_store_canary;
 
 /// Which canaries follow a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,17 +1,19 @@
 //! Adds to a finding what its crash did to the files, and where a sync would have prevented the failure.
 
+use std::collections::BTreeSet;
+
 use chaosrun_simulator::internal::SharedProbe;
 use chaosrun_vmm::engine::EngineOptions;
-use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
+
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
-use syscalls::Sysno;
 
 use super::Campaign;
 use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
-use crate::debug::session::{AliasAudit, DebugSession, ExplainedCrash, UntracedChange};
+use crate::debug::crash::SyncAdvice;
+use crate::debug::session::{DebugSession, ExplainedCrash, SyncInjector, UntracedChange};
 use crate::explore::search::Search;
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
@@ -23,33 +25,6 @@ use crate::property::CheckResult;
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, HostResources};
 use crate::run::{CachedStart, RunOutcome, RunSetup};
-
-const RAX: usize = 0;
-const SYSCALL_BYTES: u64 = 2;
-
-/// Makes a thread call `sync` as it returns from one of its calls.
-struct SyncInjector {
-    at_ns: u64,
-    thread: u64,
-    /// The address and result of that return, until the sync has ended.
-    interrupted: Option<(u64, u64)>,
-    has_synced: bool,
-}
-
-impl MachineProbe for SyncInjector {
-    fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
-        if thread.is_call || thread.identity.thread != self.thread || self.has_synced {
-            return;
-        }
-        if let Some((_, result)) = self.interrupted.filter(|(rip, _)| *rip == thread.rip) {
-            (thread.regs[RAX], self.has_synced) = (result, true);
-        } else if thread.at_ns == self.at_ns {
-            self.interrupted = Some((thread.rip, thread.regs[RAX]));
-            (thread.regs[RAX], thread.rip) =
-                (Sysno::sync as u64, thread.rip.wrapping_sub(SYSCALL_BYTES));
-        }
-    }
-}
 
 /// A run that can be repeated, also with other triggers.
 pub(super) struct CrashReplayer<'a> {
@@ -125,11 +100,11 @@ impl CrashReplayer<'_> {
             .ok()??;
         let mut cause = crash.story.explanation();
         let mut syncs = crash.story.missing_syncs().into_iter();
-        if let Some((_, advice)) = syncs.find(|(index, _)| {
-            self.is_cured_by_sync(&crash, *index, finding, session.outcome())
+        if let Some(advice) = syncs.find(|it| {
+            self.is_cured_by_sync(&crash, it, finding, session.outcome())
                 .is_some()
         }) {
-            cause = format!("{cause}\n{advice}");
+            cause = format!("{cause}\n{}", advice.text);
         }
         let evidence = [
             Evidence::new("cause", cause),
@@ -139,15 +114,15 @@ impl CrashReplayer<'_> {
         Some(())
     }
 
-    /// Whether the same faults cause the failure without a sync after one operation, and none with it.
+    /// Whether the same faults cause the failure without the syncs of the `advice`, and none with them.
     fn is_cured_by_sync(
         &self,
         crash: &ExplainedCrash,
-        index: usize,
+        advice: &SyncAdvice,
         finding: &Finding,
         original: &RunOutcome,
     ) -> Option<()> {
-        let ((at_ns, thread), mut trigger) = crash.trigger_after(index)?;
+        let ((at_ns, thread), mut trigger) = crash.trigger_after(advice.after)?;
         let mut plan = self.plan.clone();
         let node = plan.nodes[crash.node].name.clone();
         trigger.on = format!("the node {node}");
@@ -168,17 +143,12 @@ impl CrashReplayer<'_> {
                     .ok()?;
             (outcome.faults == original.faults).then_some(outcome.judgements)
         };
-        let probe = SharedProbe::new(SyncInjector {
-            at_ns,
-            thread,
-            interrupted: None,
-            has_synced: false,
-        });
+        let probe = SharedProbe::new(SyncInjector::new(at_ns, thread, &advice.paths));
         let results = run(Some(&probe))?;
         let passes = results
             .iter()
             .any(|it| it.name == finding.property && it.verdict == Verdict::Pass);
-        (passes && probe.get().has_synced && !results.iter().any(CheckResult::is_violated))
+        (passes && probe.get().has_synced() && !results.iter().any(CheckResult::is_violated))
             .then_some(())?;
         CheckResult::violated(&run(None)?, &finding.property).map(drop)
     }
@@ -209,17 +179,17 @@ impl Sweep<'_> {
     /// Examines the run without faults, and a timeline of each further route. The outer `None` means that a
     /// replay failed.
     fn first_untraced_change(&self, search: &Search) -> Option<Option<UntracedChange>> {
-        let mut audit = AliasAudit::default();
+        let mut routes = BTreeSet::new();
         if let Some(change) = self
             .replayer()
             .session()?
-            .untraced_change(&mut audit)
+            .untraced_change(&mut routes)
             .ok()?
         {
             return Some(Some(change));
         }
         for (route, witness) in &search.outside_routes {
-            if !audit.routes.insert(*route) {
+            if !routes.insert(*route) {
                 continue;
             }
             tracing::debug!(route, "looking for untraced changes");
@@ -230,7 +200,7 @@ impl Sweep<'_> {
                 tape: crate::run::tape(&plan, self.seeds[0]),
                 ..self.replayer()
             };
-            if let Some(change) = replayer.session()?.untraced_change(&mut audit).ok()? {
+            if let Some(change) = replayer.session()?.untraced_change(&mut routes).ok()? {
                 return Some(Some(change));
             }
         }
@@ -245,10 +215,15 @@ impl Sweep<'_> {
                 format!("no fault was tried at the asynchronous I/O of {programs}"),
                 "configure the program to use ordinary system calls for its files",
             ),
-            Some(Some(UntracedChange::Aliased(change))) => (
-                format!("no fault was tried at what {change}"),
-                "let the program open its files below the mount point, without a link or `chroot`, or change \
-                 the disk's `mount` in the scenario",
+            Some(Some(UntracedChange::Unexplained(change))) => (
+                format!(
+                    "{change}, although chaosrun saw no call that did this, and so tried no fault there"
+                ),
+                "use a 64-bit program that changes its files with ordinary system calls",
+            ),
+            Some(Some(UntracedChange::TooManyFiles)) => (
+                "the disks have too many files to check that every change was traced".to_owned(),
+                "use fewer than 20,000",
             ),
             Some(Some(UntracedChange::HostFile(name))) => (
                 format!(

@@ -426,6 +426,17 @@ impl<'a> ExerciseAudit<'a> {
             let text = format!("faults at system calls cannot reach the I/O of {programs}");
             self.add(ShortfallWeight::Remark, "", text);
         }
+        if let Some(file) = account
+            .files_in_memory
+            .first()
+            .filter(|_| plan.faults.exhaustive.is_empty())
+        {
+            let text = format!(
+                "`{}` is on no disk, so a reboot clears it",
+                short_line(file)
+            );
+            self.add(ShortfallWeight::Remark, "", text);
+        }
     }
 }
 

@@ -57,6 +57,7 @@ pub(crate) mod output;
 mod ready_cache;
 mod recompile;
 pub(crate) mod recording;
+mod rehearsal;
 mod remote;
 mod repeats;
 pub mod report;

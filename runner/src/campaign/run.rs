@@ -301,7 +301,9 @@ impl Campaign {
         let begin = || place.begin(out_dir, start).classify(ErrorClass::Host);
         if !matches!(start, StartPoint::Snapshot(_) | StartPoint::Merge(_))
             && resumed.is_none()
-            && let Some(report) = sweep.failed_control()?
+            && let Some(report) = sweep.failed_control()?.or_else(|| {
+                (is_search && !place.repeats_crash_test()).then(|| sweep.failed_rehearsal())?
+            })
         {
             let mut result = SweepResult::default();
             result.reports.push(report);

@@ -8,10 +8,12 @@ use clap::builder::PossibleValuesParser;
 
 use super::progress::say;
 use super::run::CommonRunArgs;
+use super::successor::Successor;
 use super::{Exit, Failure, print, units};
 use crate::campaign::{RunResults, SeedChoice};
 use crate::crash_test::{
-    CrashTest, CrashTestError, ProgramSource, TestedFilesystem, TestedProgram,
+    CrashTest, CrashTestError, MAX_DISKS, ProgramSource, TestedFilesystem, TestedProgram,
+    disk_directory, outermost, with_disks_for,
 };
 use crate::input_dir::InputDir;
 use crate::outcome::Finding;
@@ -62,6 +64,9 @@ pub(super) struct CrashTestArgs {
     /// Also copy this file or directory, to the same absolute path.
     #[arg(long, value_name = "PATH")]
     file: Vec<PathBuf>,
+    /// Give this directory a disk too. Those in which a run changes files get one without this.
+    #[arg(long, value_name = "DIR", value_parser = disk_directory)]
+    disk: Vec<String>,
     /// Set an environment variable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     env: Vec<(String, String)>,
@@ -139,13 +144,20 @@ impl CrashTestArgs {
                 "use ext4, or `--packages`",
             );
         }
+        let disks = outermost(self.disk.iter().cloned().collect());
+        if disks.len() > MAX_DISKS {
+            return usage(
+                "a crash test has at most 8 further disks",
+                "name a directory that contains several",
+            );
+        }
         if filesystems.is_empty() {
-            let count = match self.faults.iter().any(|fault| fault == "power-loss") {
-                true if self.image.is_some() => 2,
-                true => 4,
-                false => 1,
-            };
-            filesystems.extend(&[Ext4, Ext4Writeback, Xfs, Btrfs][..count]);
+            let has = |name: &str| self.faults.iter().any(|fault| fault == name);
+            filesystems.push(Ext4);
+            filesystems.extend(has("power-loss").then_some(Ext4Writeback));
+            if self.image.is_none() && (has("power-loss") || has("call-error")) {
+                filesystems.extend([Xfs, Btrfs]);
+            }
         }
         let absolute = |image: &String| {
             std::fs::canonicalize(image)
@@ -173,6 +185,7 @@ impl CrashTestArgs {
             env: self.env.clone(),
             faults: self.faults.clone(),
             filesystems,
+            disks,
             has_large_sectors: self.sector_size == "4096",
             timeout_ns: self.timeout,
             directory: std::env::current_dir().unwrap_or_default(),
@@ -186,14 +199,14 @@ impl CrashTestArgs {
         })
     }
 
-    pub(super) fn run(self) -> Result<Exit, Failure> {
+    pub(super) fn run(mut self) -> Result<Exit, Failure> {
         let mut options = self.options.run_options();
         let out = options
             .out
             .get_or_insert_with(|| "chaosrun-out/crash-test".into())
             .clone();
         let test = self.test(&std::mem::take(&mut options.seeds))?;
-        let source = test.source.clone();
+        let (source, disks) = (test.source.clone(), test.disks.clone());
         let input = InputDir::claim(&out, &test.input_name()).map_err(CrashTestError::at(&out))?;
         let (file, text) = test.write(&input.path)?;
         input.make_latest();
@@ -206,7 +219,32 @@ impl CrashTestArgs {
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         let campaign = self.options.campaign();
         let scenarios = campaign.load(&[file])?;
+        let successor = campaign.options().sandbox.then(Successor::start);
         let results = campaign.run(&scenarios, &options)?;
+        let files = results
+            .document
+            .reports
+            .iter()
+            .flat_map(|it| &it.exercised.files_in_memory);
+        if let Some(disks) = with_disks_for(&disks, files).filter(|_| !campaign.is_cancelled())
+            && successor.as_ref().is_none_or(Result::is_ok)
+        {
+            let list = disks.join(", ");
+            say(&format!(
+                "chaosrun: the programs also change files in {list}; starting again with a disk for each"
+            ));
+            drop((results, campaign, input));
+            return match successor {
+                Some(Ok(successor)) => {
+                    Ok(successor.run(disks.iter().map(|it| format!("--disk={it}"))))
+                }
+                _ => {
+                    self.disk.extend(disks);
+                    self.run()
+                }
+            };
+        }
+        drop(successor);
         require_success_without_faults(&results, &source)?;
         let total = total(&results, scenarios.len());
         let mut findings = results
@@ -219,6 +257,11 @@ impl CrashTestArgs {
         if has_timed_out {
             say(
                 "chaosrun: if the program only waits, as for a stale lock to expire, raise `--timeout`",
+            );
+        }
+        if matches!(exit, Ok(Exit::Passed)) {
+            say(
+                "chaosrun: these faults are a sample: each site was tried at a few calls, with some crash states",
             );
         }
         say(&format!("chaosrun: {total}"));

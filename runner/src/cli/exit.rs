@@ -46,6 +46,20 @@ pub enum Exit {
     Internal = 70,
 }
 
+impl Exit {
+    pub(super) const ALL: [Self; 9] = [
+        Self::Passed,
+        Self::PropertyFailed,
+        Self::Usage,
+        Self::InvalidScenario,
+        Self::NothingSelected,
+        Self::Inconclusive,
+        Self::Nondeterminism,
+        Self::HostCannot,
+        Self::Internal,
+    ];
+}
+
 impl From<ErrorClass> for Exit {
     fn from(class: ErrorClass) -> Self {
         match class {

@@ -67,6 +67,7 @@ mod shell;
 mod site_progress;
 mod snapshot;
 mod stdio;
+mod successor;
 mod suite;
 mod trace;
 mod triage;
@@ -215,7 +216,14 @@ pub fn sandboxed_main(args: Vec<OsString>) -> ExitCode {
         export::serve(Path::new(scratch), files);
         return ExitCode::SUCCESS;
     }
-    let code = run_command_line(args, true);
+    let args = match args
+        .get(1)
+        .is_some_and(|first| first == successor::SUCCESSOR_ARGUMENT)
+    {
+        true => successor::wait_for_arguments(args),
+        false => Some(args),
+    };
+    let code = args.map_or(ExitCode::SUCCESS, |args| run_command_line(args, true));
     chaosrun_sandbox::exporter::stop();
     code
 }

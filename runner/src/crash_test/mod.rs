@@ -1,12 +1,15 @@
 //! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with its programs.
 
+mod disks;
 mod host_files;
 mod node;
 mod programs;
 mod python;
 mod root;
+mod runtimes;
 mod scenario;
 mod versions;
+mod words;
 
 use crate::input_dir::{INPUT_PREFIX, PROGRAMS, input_name};
 
@@ -17,6 +20,7 @@ use miette::Diagnostic;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub(crate) use disks::{MAX_DISKS, disk_directory, outermost, with_disks_for};
 pub(crate) use host_files::may_be_program;
 use programs::ProgramCollector;
 pub(crate) use scenario::{TestedFilesystem, described_subject};
@@ -59,6 +63,9 @@ pub(crate) struct CrashTest {
     pub env: Vec<(String, String)>,
     pub faults: Vec<String>,
     pub filesystems: Vec<TestedFilesystem>,
+    /// The further directories that have a disk.
+    #[serde(default)]
+    pub disks: Vec<String>,
     pub has_large_sectors: bool,
     pub timeout_ns: Option<u64>,
     pub seed: u64,
@@ -128,7 +135,14 @@ impl CrashTest {
     pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
         let (file, root) = (input.join(SCENARIO), input.join(PROGRAMS));
         if input.exists() {
-            if !fs::read_to_string(&file).is_ok_and(|text| text.contains(HEADER)) {
+            // A full disk can keep the header from being written.
+            let is_unfinished = fs::read(&file).unwrap_or_default().is_empty()
+                && fs::read_dir(&root).is_ok_and(|mut entries| entries.next().is_none())
+                && fs::read_dir(input).is_ok_and(|mut it| {
+                    it.all(|it| it.is_ok_and(|it| [&file, &root].contains(&&it.path())))
+                });
+            if !is_unfinished && !fs::read_to_string(&file).is_ok_and(|text| text.contains(HEADER))
+            {
                 let problem = format!(
                     "`{}` was not written by `chaosrun crash-test`",
                     input.display()

@@ -68,37 +68,9 @@ impl CrashTest {
         };
         // After a reboot, files in memory are there at once.
         let memory_mib = 1024 + 3 * (staged.bytes >> 20);
-        // A kill and an error leave the same files everywhere.
-        let mut later_faults = self.faults.clone();
-        later_faults.retain(|fault| {
-            fault == "power-loss" || !self.faults.contains(&"power-loss".to_owned())
-        });
-        let variants = self
-            .filesystems
-            .iter()
-            .enumerate()
-            .map(|(index, filesystem)| {
-                let (name, kind, options) = filesystem.settings();
-                let disk = node("disk")
-                    .arg("data")
-                    .prop("size", "1GiB")
-                    .prop("filesystem", kind)
-                    .prop("mount", staged.mount);
-                let disk = disk
-                    .prop("options", options)
-                    .prop("sector-size", self.has_large_sectors.then_some("4KiB"));
-                let faults = if index == 0 {
-                    &self.faults
-                } else {
-                    &later_faults
-                };
-                node("variant").arg(name).children([
-                    node("node").arg("store").child(disk).inline(),
-                    node("faults")
-                        .child(node("exhaustive").args(faults.clone()))
-                        .inline(),
-                ])
-            });
+        let variants = self.filesystems.iter().enumerate();
+        let variants =
+            variants.map(|(index, filesystem)| self.variant(*filesystem, index == 0, staged.mount));
         node("scenario")
             .arg("crash-test")
             .prop("schema", 1)
@@ -127,6 +99,49 @@ impl CrashTest {
                     .prop("coverage", "none"),
                 node("matrix").children(variants).after_blank_line(),
             ])
+    }
+
+    /// The faults on the file systems after the first. A kill leaves the same files everywhere, and so does an
+    /// error of any call but a sync.
+    fn later_faults(&self) -> Vec<String> {
+        let has = |name: &str| self.faults.iter().any(|fault| fault == name);
+        match (has("power-loss"), has("call-error")) {
+            (true, true) => vec!["power-loss".to_owned(), "sync-error".to_owned()],
+            (true, false) => vec!["power-loss".to_owned()],
+            (false, true) => vec!["call-error".to_owned()],
+            (false, false) => self.faults.clone(),
+        }
+    }
+
+    fn variant(&self, filesystem: TestedFilesystem, is_first: bool, mount: &str) -> NodeBuilder {
+        let (node, (name, kind, options)) = (NodeBuilder::new, filesystem.settings());
+        let disk = |name: &str, mount: &str| {
+            node("disk")
+                .arg(name)
+                .prop("size", "1GiB")
+                .prop("filesystem", kind)
+                .prop("mount", mount)
+                .prop("options", options)
+                .prop("sector-size", self.has_large_sectors.then_some("4KiB"))
+        };
+        let others = (1..)
+            .zip(&self.disks)
+            .map(|(number, mount)| disk(&format!("other-{number}"), mount));
+        let faults = if is_first {
+            self.faults.clone()
+        } else {
+            self.later_faults()
+        };
+        node("variant").arg(name).children([
+            node("node")
+                .arg("store")
+                .child(disk("data", mount))
+                .children(others)
+                .inline(),
+            node("faults")
+                .child(node("exhaustive").args(faults))
+                .inline(),
+        ])
     }
 
     /// The software under test. Of several packages, the others are usually its clients and tools.

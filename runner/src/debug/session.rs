@@ -4,7 +4,7 @@
 //! Commands that need a guest's help, such as listing threads, run in a copy of the cluster, so the
 //! recorded run never changes.
 
-mod aliases;
+mod call_objects;
 mod commands;
 mod crash;
 mod disks;
@@ -22,8 +22,10 @@ mod profile;
 mod programs;
 mod stack;
 mod strace;
+mod sync_injector;
 mod threads;
 mod times;
+mod untraced;
 mod vcpu;
 
 use std::collections::BTreeMap;
@@ -43,7 +45,6 @@ use crate::report::terminal::{self, TerminalStyle};
 use crate::report::timeline::describe_frame;
 use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 
-pub(crate) use aliases::{AliasAudit, UntracedChange};
 use commands::{DebugCommand, PromptLine};
 pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;
@@ -53,6 +54,8 @@ pub(crate) use gdb::GdbStream;
 pub use output::DebugOutput;
 pub(crate) use preemptions::Preemption;
 pub use stack::{StackFrame, format_stack};
+pub(crate) use sync_injector::SyncInjector;
+pub(crate) use untraced::UntracedChange;
 
 #[doc(hidden)]
 pub use crate::compat::debug_session::*;

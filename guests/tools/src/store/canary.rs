@@ -3,38 +3,51 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chaosrun_protocol::store::StoreCanary;
 use chaosrun_sdk::random::ChaosRng;
 
+use super::directories::StoreDirectories;
 use super::node;
 
 /// Where the files wait that a rollback restores.
 const BACKUP: &str = "/tmp/chaosrun-backup";
 
 /// Returns the canary of this run, if it has one. Call it before the load.
-pub fn prepare(directory: &Path) -> io::Result<Option<StoreCanary>> {
+pub fn prepare(directories: &StoreDirectories<'_>) -> io::Result<Option<StoreCanary>> {
     let canary = StoreCanary::from_number(ChaosRng::named(StoreCanary::STREAM).next());
     if canary == Some(StoreCanary::Rollback) {
-        fs::create_dir_all(BACKUP)?;
-        mirror(directory, Path::new(BACKUP))?;
+        for (directory, backup) in backups(directories) {
+            fs::create_dir_all(&backup)?;
+            mirror(directory, &backup)?;
+        }
     }
     Ok(canary)
 }
 
-pub fn strike(canary: StoreCanary, directory: &Path) -> io::Result<()> {
+fn backups<'a>(directories: &StoreDirectories<'a>) -> impl Iterator<Item = (&'a Path, PathBuf)> {
+    directories
+        .all()
+        .zip((0..).map(|index: u32| Path::new(BACKUP).join(index.to_string())))
+}
+
+pub fn strike(canary: StoreCanary, directories: &StoreDirectories<'_>) -> io::Result<()> {
+    // The other disks also have programs, without which any check fails.
+    let others = directories.other_data();
+    let own = node::files(directories.own);
+    let mut files = own.iter().chain(&others);
     match canary {
-        StoreCanary::Rollback => mirror(Path::new(BACKUP), directory),
-        StoreCanary::Damage => node::files(directory)
-            .iter()
-            .try_for_each(|file| damage(file)),
-        StoreCanary::Removal => {
-            fs::read_dir(directory)?.try_for_each(|entry| remove(&entry?.path()))
+        StoreCanary::Rollback => {
+            backups(directories).try_for_each(|(directory, backup)| mirror(&backup, directory))
         }
-        StoreCanary::Truncation => node::files(directory)
-            .iter()
-            .try_for_each(|file| File::create(file).map(drop)),
+        StoreCanary::Damage => files.try_for_each(|file| damage(file)),
+        StoreCanary::Removal => {
+            others.iter().try_for_each(fs::remove_file)?;
+            fs::read_dir(directories.own)?.try_for_each(|entry| remove(&entry?.path()))
+        }
+        StoreCanary::Truncation => files.try_for_each(|file| File::create(file).map(drop)),
+        StoreCanary::Reboot => Ok(()),
     }
 }
 
@@ -73,7 +86,7 @@ fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn mirror_entry(source: &Path, target: &Path) -> io::Result<()> {
+pub fn mirror_entry(source: &Path, target: &Path) -> io::Result<()> {
     let (wanted, exists) = (
         fs::symlink_metadata(source)?,
         fs::symlink_metadata(target).is_ok(),

@@ -4,9 +4,14 @@ use std::fs::{self, File};
 use std::io;
 use std::process::Stdio;
 
+use chaosrun_protocol::store::StoreCanary;
+
 use super::driver_disk::DriverDisk;
 use super::program::ChildProgram;
 use super::{StoreDriver, StoreProblem, node, output_pipe};
+
+/// The most files that a message names.
+const MAX_NAMED: usize = 5;
 
 /// The file that `$PRINTED` names.
 const PRINTED: &str = "/tmp/chaosrun-printed";
@@ -41,26 +46,50 @@ fn stream(driver: &StoreDriver<'_>, file: io::Result<impl Into<Stdio>>) -> Stdio
     file.map_or_else(give_up, Into::into)
 }
 
+fn check(driver: &StoreDriver<'_>, disk: &DriverDisk) -> Result<(), StoreProblem> {
+    let printed = disk
+        .printed()
+        .and_then(|text| fs::write(PRINTED, text))
+        .and_then(|()| File::open(PRINTED));
+    execute(driver, "check", [stream(driver, printed), Stdio::piped()])
+}
+
+/// Gives up if the check fails without the commands' temporary files.
+fn check_as_after_reboot(driver: &StoreDriver<'_>, disk: &DriverDisk) {
+    let mut removed = driver.temporary.remove_newer();
+    if !removed.is_empty() && check(driver, disk).is_err() {
+        removed.truncate(MAX_NAMED);
+        let names = Vec::from_iter(removed.iter().map(|path| format!("`{}`", path.display())));
+        driver.give_up(&format!(
+            "the check fails without {}, which a reboot clears",
+            names.join(" or ")
+        ));
+    }
+}
+
 pub fn drive(driver: &mut StoreDriver<'_>, disk: &DriverDisk, is_first: bool) {
     if is_first {
         let streams = [Stdio::null(), stream(driver, output_pipe::open(disk))];
-        if let Err(problem) = execute(driver, "run", streams) {
-            driver.fail(problem);
-        }
+        let result = execute(driver, "run", streams);
+        driver.has_stale_cache = result.map_err(|problem| driver.fail(problem)).is_err();
         driver.offer_crash();
         driver.strike_canary();
-        node::evict(driver.directory);
+        if !driver.has_stale_cache {
+            driver.evict();
+        }
     }
     loop {
-        let printed = disk
-            .printed()
-            .and_then(|text| fs::write(PRINTED, text))
-            .and_then(|()| File::open(PRINTED));
-        match execute(driver, "check", [stream(driver, printed), Stdio::piped()]) {
+        match check(driver, disk) {
+            Ok(()) if driver.has_stale_cache => driver.evict(),
             Ok(()) => break,
-            Err(problem) => driver.fail(problem),
+            Err(problem) => {
+                driver.fail(problem);
+                driver.back_off();
+            }
         }
-        driver.back_off();
+    }
+    if driver.canary == Some(StoreCanary::Reboot) {
+        check_as_after_reboot(driver, disk);
     }
     driver.report_verified();
     if !is_first {

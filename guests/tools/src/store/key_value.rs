@@ -7,7 +7,7 @@ use chaosrun_sdk::serde_json::json;
 
 use super::adapter::{AdapterProcess, KeyValues};
 use super::load::{KEYS, LoadGenerator, StoreRequest};
-use super::{StoreDriver, StoreProblem, node};
+use super::{StoreDriver, StoreProblem};
 
 /// The steps after a crash, and after an error. They show whether the store still takes writes.
 const SHORT_LOAD: u64 = 3;
@@ -116,14 +116,15 @@ impl KeyValueDriver<'_, '_> {
         if has_failed {
             return adapter.close(self.driver).map(|()| None);
         }
-        if steps == SHORT_LOAD && self.load.supports("reopen") && self.driver.canary.is_none() {
+        let needs_disk = self.driver.canary.is_some() || self.driver.has_stale_cache;
+        if steps == SHORT_LOAD && self.load.supports("reopen") && !needs_disk {
             // This saves the start of a process, which can cost more than all the rest.
             adapter.exchange(self.driver, &[StoreRequest::Reopen])??;
             self.verify(&mut adapter, true)?;
         } else {
             adapter.close(self.driver)?;
             self.driver.strike_canary();
-            node::evict(self.driver.directory);
+            self.driver.evict();
             adapter = self.open(true)?;
         }
         self.driver.report_verified();

@@ -7,30 +7,48 @@ use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::directories::StoreDirectories;
 use crate::sys;
 
 pub const IDLE_LINK: &str = "/tmp/chaosrun-idle";
 
 const MAX_FILES: usize = 20_000;
+/// Programs expect these on any machine.
+const STANDARD_DIRECTORIES: [&str; 9] = [
+    "/tmp",
+    "/run",
+    "/root",
+    "/home",
+    "/opt",
+    "/var/lib",
+    "/var/log",
+    "/var/cache",
+    "/var/tmp",
+];
 
 /// Creates the store's directory, and makes `root` the root of this process.
-pub fn enter(root: Option<&str>, directory: &Path) -> io::Result<()> {
-    if !directory.is_dir() {
-        fs::create_dir_all(directory)?;
+pub fn enter(root: Option<&str>, directories: &StoreDirectories<'_>) -> io::Result<()> {
+    if !directories.own.is_dir() {
+        fs::create_dir_all(directories.own)?;
         sync();
     }
     if let Some(root) = root {
         // The mounts outlive a kill.
         if !Path::new(&format!("{root}/proc/self")).exists() {
-            for path in [&*directory.to_string_lossy(), "/dev", "/sys", "/proc"] {
+            let disks = directories.all().map(Path::to_string_lossy);
+            for path in disks.chain(["/dev", "/sys", "/proc"].map(Into::into)) {
                 fs::create_dir_all(format!("{root}{path}"))?;
-                sys::bind(path, &format!("{root}{path}"))?;
+                sys::bind(&path, &format!("{root}{path}"))?;
             }
         }
         std::os::unix::fs::chroot(root)?;
         std::env::set_current_dir("/")?;
     }
-    fs::create_dir_all("/tmp")?;
+    let home = std::env::var("HOME").unwrap_or_default();
+    for path in STANDARD_DIRECTORIES.into_iter().chain([&*home]) {
+        // An image may be read-only.
+        _ = fs::create_dir_all(path);
+    }
     _ = fs::remove_file(IDLE_LINK);
     symlink("/proc/self/exe", IDLE_LINK)
 }
@@ -91,18 +109,26 @@ pub fn is_unwritable(directory: &Path) -> bool {
     created.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)))
 }
 
-/// The regular files below a directory, in order.
-pub fn files(directory: &Path) -> Vec<PathBuf> {
-    let (mut files, mut directories) = (Vec::new(), vec![directory.to_owned()]);
-    while let Some(directory) = directories.pop().filter(|_| files.len() < MAX_FILES) {
+/// What is below a directory.
+pub fn entries(directory: &Path) -> Vec<(PathBuf, fs::FileType)> {
+    let (mut entries, mut directories) = (Vec::new(), vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop().filter(|_| entries.len() < MAX_FILES) {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            match entry.file_type() {
-                Ok(kind) if kind.is_dir() => directories.push(entry.path()),
-                Ok(kind) if kind.is_file() => files.push(entry.path()),
-                _ => {}
+            if let Ok(kind) = entry.file_type() {
+                directories.extend(kind.is_dir().then(|| entry.path()));
+                entries.push((entry.path(), kind));
             }
         }
     }
+    entries
+}
+
+/// The regular files below a directory, in order.
+pub fn files(directory: &Path) -> Vec<PathBuf> {
+    let regular = entries(directory)
+        .into_iter()
+        .filter(|(_, kind)| kind.is_file());
+    let mut files = Vec::from_iter(regular.map(|(path, _)| path));
     files.sort();
     files
 }

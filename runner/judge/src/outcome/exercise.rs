@@ -60,6 +60,9 @@ pub struct ExerciseAccount {
     pub excuses: BTreeMap<String, BTreeMap<String, u64>>,
     /// The programs that did I/O without traceable system calls, each with its interface.
     pub untraced_io: BTreeSet<String>,
+    /// Files outside all disks that the programs of a store have changed, about one in each directory.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub files_in_memory: BTreeSet<String>,
     /// The properties that caught each canary.
     pub canaries: BTreeMap<String, Vec<String>>,
     /// What the canaries have shown, in words, such as `would notice damage, but not lost data`.
@@ -224,6 +227,9 @@ impl ExerciseAccount {
         let room = MAX_NAMES.saturating_sub(self.untraced_io.len());
         self.untraced_io
             .extend(other.untraced_io.iter().take(room).cloned());
+        let room = MAX_NAMES.saturating_sub(self.files_in_memory.len());
+        self.files_in_memory
+            .extend(other.files_in_memory.iter().take(room).cloned());
     }
 
     /// Counts faults at a call site, unless there are too many sites.

@@ -150,7 +150,7 @@ pub struct CallSiteSummary {
 pub struct ExhaustiveSummary {
     /// The call sites that runs have reached.
     pub sites: u64,
-    /// Those at which every fault has been judged in every context.
+    /// Those at which every planned fault has been judged in every context.
     pub sites_done: u64,
     /// The kills and power losses that have been judged.
     pub crash_states: u64,

@@ -255,7 +255,12 @@ fn trigger(call: &Value) -> Option<String> {
     } else {
         format!("{program} on {node}")
     };
-    Some(format!(", {when} the {syscall}{object} by {caller}"))
+    Some(match (syscall, call["file"].as_str()) {
+        ("partial-write", _) => format!(", in the middle of a write{object} by {caller}"),
+        ("store", Some(file)) => format!(", {when} a store to the mapped file {file} by {caller}"),
+        ("metadata", _) => format!(", {when} a change of the metadata{object} by {caller}"),
+        _ => format!(", {when} the {syscall}{object} by {caller}"),
+    })
 }
 
 /// An event of the guest tool that runs `load` and `check` commands.

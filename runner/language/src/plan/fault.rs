@@ -69,6 +69,9 @@ pub struct FaultPlan {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     pub exhaustive: Vec<FaultKind>,
+    /// Whether that search also fails syncs, although `exhaustive` has no `call-error`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exhaustive_sync_errors: bool,
     /// The actions that triggers and generators can start, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub actions: BTreeMap<String, ActionSpec>,

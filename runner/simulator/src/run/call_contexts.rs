@@ -68,6 +68,8 @@ pub(super) struct ContextTracker {
     data_reads: BTreeMap<(u32, bool), u32>,
     /// The site of the last call that changed a disk.
     previous: u32,
+    /// The same for stores to mapped files, which are too frequent to count as the context of a call.
+    previous_store: u32,
 }
 
 impl ContextTracker {
@@ -82,15 +84,13 @@ impl ContextTracker {
             return None;
         }
         let (stage, is_idle) = (injector.stage, &*call.program == IDLE_PROGRAM);
-        let is_change = event.phase == CallPhase::Before
-            && !matches!(
-                call.kind,
-                CallKind::Read | CallKind::Lock | CallKind::Unlock
-            );
-        let previous = if is_change {
-            std::mem::replace(&mut self.previous, call.site)
-        } else {
-            0
+        let previous = match call.kind {
+            _ if event.phase != CallPhase::Before => 0,
+            CallKind::Store => std::mem::replace(&mut self.previous_store, call.site),
+            kind if kind.is_change() || kind.is_sync() => {
+                std::mem::replace(&mut self.previous, call.site)
+            }
+            _ => 0,
         };
         let first = CallContext {
             hash: 0,

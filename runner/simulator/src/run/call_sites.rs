@@ -223,7 +223,12 @@ impl SiteSampler {
         );
         let rank = match context {
             // Most writes belong to the largest values, which cost the most to verify.
-            Some(_) if event.call.kind == CallKind::Write => event.time.as_nanos(),
+            // Only some of them have all errors.
+            Some(_) if matches!(event.call.kind, CallKind::Write | CallKind::PartialWrite) => {
+                let lacks =
+                    u64::from(!event.traits.needs_space) * 2 + u64::from(!event.traits.spans_pages);
+                lacks << 62 | event.time.as_nanos()
+            }
             _ => mix(0, event.time.as_nanos()),
         };
         let count = match visits.get_mut(&key) {

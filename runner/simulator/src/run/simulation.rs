@@ -1,6 +1,8 @@
 //! The run loop, which alternates between advancing the simulated cluster by one window of virtual
 //! time and letting the controller (checkers, logs and fault injector) react to its events.
 
+use std::path::Path;
+
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::time::VirtTime;
@@ -449,6 +451,19 @@ impl<'a> Simulation<'a> {
         account
             .untraced_io
             .extend(self.world.untraced_io().map(str::to_owned));
+        let plan = self.controller.plan;
+        for (index, node) in plan
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|_| plan.ends_with_workload())
+        {
+            let mounts = node.disks.iter().flat_map(|disk| &disk.mount);
+            let is_in_memory =
+                |file: &&str| !mounts.clone().any(|it| Path::new(file).starts_with(it));
+            let files = self.world.changed_files(index).filter(is_in_memory);
+            account.files_in_memory.extend(files.map(str::to_owned));
+        }
         account
     }
 

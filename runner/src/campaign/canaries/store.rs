@@ -3,30 +3,38 @@
 use chaosrun_protocol::store::StoreCanary;
 
 use super::{CanaryResult, SideRunner};
+use crate::plan::Plan;
 use crate::plan::model::DecisionSpec;
 use crate::plan::property::PropertyCheck;
 
 const COMPARE: &str = "have the check compare the files with what the program has printed";
 const READ_FILES: &str = "have the check read the files, and fail if they are wrong";
 
-fn try_one(runner: &SideRunner<'_>, canary: StoreCanary) -> CanaryResult {
-    let (name, harm, advice) = match canary {
-        StoreCanary::Rollback => ("the files lose all changes", "lost data", COMPARE),
-        StoreCanary::Damage => ("the files are overwritten", "damage", READ_FILES),
-        StoreCanary::Removal => ("the files are removed", "missing files", READ_FILES),
-        StoreCanary::Truncation => ("the files are emptied", "empty files", READ_FILES),
-    };
-    let mut plan = runner.base.clone();
+/// A copy of `plan` whose driver carries out `canary`.
+pub(in crate::campaign) fn with_store_canary(plan: &Plan, canary: StoreCanary) -> Plan {
+    let mut copy = plan.clone();
     for property in &plan.properties {
         if let PropertyCheck::Store { node, .. } = &property.check {
-            let stream = format!("{node}/sdk/{}", StoreCanary::STREAM);
-            plan.run.decisions.push(DecisionSpec {
-                stream,
+            copy.run.decisions.push(DecisionSpec {
+                stream: format!("{node}/sdk/{}", StoreCanary::STREAM),
                 number: 0,
                 value: canary.number(),
             });
         }
     }
+    copy
+}
+
+fn try_one(runner: &SideRunner<'_>, canary: StoreCanary) -> CanaryResult {
+    let (name, harm, advice) = match canary {
+        StoreCanary::Rollback => ("the files lose all changes", "lost data", COMPARE),
+        StoreCanary::Damage => ("the files are overwritten", "damage", READ_FILES),
+        StoreCanary::Removal | StoreCanary::Reboot => {
+            ("the files are removed", "missing files", READ_FILES)
+        }
+        StoreCanary::Truncation => ("the files are emptied", "empty files", READ_FILES),
+    };
+    let mut plan = with_store_canary(&runner.base, canary);
     plan.run.stop_on_failure = true;
     // The same run has passed without the canary, so any failure is due to it.
     let catchers = runner.verdicts(&plan).map(|results| {

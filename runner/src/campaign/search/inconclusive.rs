@@ -1,6 +1,7 @@
 //! The part of a search's report about branches that were not fully checked.
 
 use crate::campaign::output::{OutputError, UNCHECKED_FILE};
+use crate::campaign::rehearsal::files_in_memory;
 use crate::campaign::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
@@ -89,7 +90,7 @@ pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
     }
 }
 
-/// Keeps an exhaustive search from passing unless it has tried every fault, at one call or more.
+/// Keeps an exhaustive search from passing unless it has tried every planned fault, at one call or more.
 pub(super) fn add_untried_faults(
     search: &Search,
     sweep: &Sweep<'_>,
@@ -105,7 +106,7 @@ pub(super) fn add_untried_faults(
     let has_changes = search
         .call_sites()
         .iter()
-        .any(|site| site.program != IDLE_PROGRAM && site.syscall != "read");
+        .any(|site| site.program != IDLE_PROGRAM && !["read", "open"].contains(&&*site.syscall));
     let (message, help) = if !search.is_exhausted() {
         (
             format!("the search ended early, because {reason}; finished: {covered}"),
@@ -116,6 +117,8 @@ pub(super) fn add_untried_faults(
             "the runs have more call sites than a search can count".to_owned(),
             "shorten the workload",
         )
+    } else if let Some(gap) = files_in_memory(&search.tally.exercised.files_in_memory) {
+        gap
     } else if let Some(gap) = sweep.untraced_changes(search) {
         gap
     } else if !has_changes {

@@ -381,7 +381,7 @@ fn stop_check(
 /// The deterministic stop rules, which are checked between rounds and after each finding.
 fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Option<String> {
     if search.is_exhausted() {
-        return Some("every fault was tried".to_owned());
+        return Some("every planned fault was tried".to_owned());
     }
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());

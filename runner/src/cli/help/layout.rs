@@ -194,7 +194,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (MAIN, "setup run check adapter operations for cpu out print"),
             ("Programs", "packages suite image file env timeout"),
-            ("Faults", "faults filesystem sector-size seed"),
+            ("Faults", "faults filesystem disk sector-size seed"),
             ("Findings", "dashboard findings discard-findings record"),
             WORKERS,
             REPORTS,

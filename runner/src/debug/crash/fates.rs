@@ -1,6 +1,9 @@
 //! Compares each operation with the files that a power loss has left.
 
-use super::{FileAction, FileHandle, FileOperation, OperationFate, SurvivingFiles};
+use super::{
+    FileAction, FileHandle, FileOperation, OperationFate, OperationForm, SpaceChange,
+    SurvivingFiles,
+};
 
 const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
@@ -46,7 +49,7 @@ fn fate(
     index: usize,
     files: &SurvivingFiles,
 ) -> Option<OperationFate> {
-    use FileAction::{Create, Remove, Rename, Sync, Truncate, Write};
+    use FileAction::{Create, Metadata, Remove, Rename, Space, Sync, Truncate, Write};
     use OperationFate::{Kept, Lost};
     let own = Some(&operations[index]).filter(|own| own.is_change())?;
     let (handle, later) = (
@@ -61,6 +64,7 @@ fn fate(
             names.push(&other.path);
             false
         }
+        Rename { .. } if other.form == OperationForm::Exchange => false,
         Rename { .. } | Remove => names.last() == Some(&&other.path),
         _ => false,
     });
@@ -85,28 +89,75 @@ fn fate(
             size => (Some(size) == own.old_size && !later.clone().any(|it| it.has_file_of(own)))
                 .then_some(Lost),
         },
+        Metadata(attribute, value) => {
+            let is_same =
+                |it: &FileOperation| matches!(it.action, Metadata(other, _) if other == *attribute);
+            let is_hidden = later.clone().any(|it| it.has_file_of(own) && is_same(it));
+            let found = files
+                .attributes
+                .get(&(handle.clone(), *attribute))
+                .filter(|_| !is_hidden)?;
+            Some(if *found == (*value)? { Kept } else { Lost })
+        }
+        Space {
+            change: SpaceChange::Punch | SpaceChange::Zero,
+            offset,
+            length,
+        } => {
+            let hidden = later_ranges(operations, index);
+            if hidden
+                .iter()
+                .any(|it| it.start < offset.saturating_add(*length) && *offset < it.end)
+            {
+                return None;
+            }
+            Some(if files.ranges.get(&index)?.iter().all(|byte| *byte == 0) {
+                Kept
+            } else {
+                Lost
+            })
+        }
         Write { offset, data, .. } => {
-            let hidden =
-                later
-                    .filter(|other| other.has_file_of(own))
-                    .filter_map(|other| match other.action {
-                        Write { offset, length, .. } => {
-                            Some(offset?..offset?.saturating_add(length))
-                        }
-                        Truncate(length) => Some(length..u64::MAX),
-                        _ => None,
-                    });
-            write_fate(
+            let fate = write_fate(
                 (*offset)?,
                 data,
                 files.ranges.get(&index)?,
-                &Vec::from_iter(hidden),
-            )
-            // Other bytes in the place of a durable write have come through a memory mapping.
-            .filter(|fate| *fate == Kept || !is_durable(operations, index))
+                &later_ranges(operations, index),
+            )?;
+            match fate {
+                // Other bytes in the place of a durable write have come through a memory mapping.
+                _ if fate != Kept && is_durable(operations, index) => None,
+                // The sectors between two stores never differed.
+                OperationFate::Torn if own.form == OperationForm::Mapped => {
+                    Some(OperationFate::Partial)
+                }
+                _ => Some(fate),
+            }
         }
         _ => None,
     }
+}
+
+/// The ranges of an operation's file that later ones have changed.
+fn later_ranges(operations: &[FileOperation], index: usize) -> Vec<std::ops::Range<u64>> {
+    let later = operations[index + 1..].iter();
+    let changes = later.filter(|it| it.is_change() && it.has_file_of(&operations[index]));
+    let ranges = changes.filter_map(|other| match other.action {
+        _ if other.form == OperationForm::Cloned => Some(0..u64::MAX),
+        FileAction::Write { offset, length, .. } => Some(offset?..offset?.saturating_add(length)),
+        FileAction::Truncate(length) => Some(length..u64::MAX),
+        FileAction::Space {
+            change,
+            offset,
+            length,
+        } => match change {
+            SpaceChange::Reserve => None,
+            SpaceChange::Punch | SpaceChange::Zero => Some(offset..offset.saturating_add(length)),
+            SpaceChange::Collapse | SpaceChange::Insert => Some(offset..u64::MAX),
+        },
+        _ => None,
+    });
+    ranges.collect()
 }
 
 /// Whether a sync has stored this write. The last sync of its file may not have finished.

@@ -2,7 +2,10 @@
 //!
 //! This module only reasons about operations. `session/crash.rs` takes them from a replay.
 
+mod advice;
 mod fates;
+mod names;
+mod picture;
 mod story;
 #[cfg(test)]
 mod tests;
@@ -11,6 +14,7 @@ mod unsynced;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+pub(crate) use advice::SyncAdvice;
 pub(crate) use fates::assign_fates;
 pub(crate) use story::{CrashStory, StorageFault};
 pub(crate) use unsynced::unsynced_directories;
@@ -30,17 +34,55 @@ pub(crate) enum FileAction {
     Sync(&'static str),
     Create,
     Truncate(u64),
-    /// `from` is its old path as the program gave it, which may be relative to any directory.
+    /// Unless the kernel describes itself, `from` is as the program gave it, and may be relative.
     Rename {
         from: String,
         is_link: bool,
     },
     Remove,
+    /// What `fallocate` does to a range, unless it only extends the file.
+    Space {
+        change: SpaceChange,
+        offset: u64,
+        length: u64,
+    },
+    /// The attribute's new value is known if it is the mode or the owner.
+    Metadata(FileAttribute, Option<u64>),
+    Open,
     Read,
     /// Text for the standard output, or nothing for a message on a socket. Either may be a promise.
     Tell(Option<String>),
     /// The driver's call after the program's last one.
     Idle,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpaceChange {
+    Reserve,
+    Punch,
+    Zero,
+    Collapse,
+    Insert,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileAttribute {
+    Mode,
+    Owner,
+    Times,
+    Extended,
+}
+
+/// How a write or a rename was made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OperationForm {
+    Plain,
+    /// Stores to a mapping.
+    Mapped,
+    /// A write that shares the blocks of another file.
+    Cloned,
+    /// A rename that swaps two names.
+    Exchange,
 }
 
 /// What a power loss has left of an operation.
@@ -57,6 +99,7 @@ pub(crate) enum OperationFate {
 #[derive(Debug, Clone)]
 pub(crate) struct FileOperation {
     pub action: FileAction,
+    pub form: OperationForm,
     /// Empty for a call on no file or on all.
     pub path: String,
     pub handle: Option<FileHandle>,
@@ -75,11 +118,12 @@ pub(crate) struct SurvivingFiles {
     /// Whether `names` has all files.
     pub is_complete: bool,
     pub sizes: BTreeMap<FileHandle, u64>,
+    pub attributes: BTreeMap<(FileHandle, FileAttribute), u64>,
     /// The bytes in the range of each write, by the index of the operation.
     pub ranges: BTreeMap<usize, Vec<u8>>,
 }
 
-/// Gives the operations on an open file its current name. Calls are traced with the name that opened it.
+/// Gives the operations on an open file its current name. A call may be traced with the name that opened it.
 pub(crate) fn follow_renames(operations: &mut [FileOperation]) {
     let mut names = BTreeMap::new();
     for operation in operations {
@@ -112,6 +156,7 @@ impl FileOperation {
     pub fn new(action: FileAction, path: &str) -> Self {
         Self {
             action,
+            form: OperationForm::Plain,
             path: path.to_owned(),
             handle: None,
             old_size: None,
@@ -121,11 +166,17 @@ impl FileOperation {
     }
 
     pub fn is_change(&self) -> bool {
-        use FileAction::{Create, Remove, Rename, Truncate, Write};
+        use FileAction::{Create, Metadata, Remove, Rename, Space, Truncate, Write};
         self.error.is_none()
             && matches!(
                 self.action,
-                Write { .. } | Create | Truncate(_) | Rename { .. } | Remove
+                Write { .. }
+                    | Create
+                    | Truncate(_)
+                    | Rename { .. }
+                    | Remove
+                    | Space { .. }
+                    | Metadata(..)
             )
     }
 

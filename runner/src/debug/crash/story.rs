@@ -1,27 +1,22 @@
-//! The words and the picture that explain a crash or a failed call.
+//! The words that explain a crash or a failed call.
 
-use std::collections::BTreeSet;
+use super::names::wrapped;
+use super::{FileAction, FileOperation, OperationFate, OperationForm};
+use crate::plan::fault::InjectableError;
 
-use super::{FileAction, FileOperation, OperationFate};
-use crate::outcome::text::line;
-use crate::outcome::time::{counted, thousands};
-
-/// The picture has so many of the last operations, and so many earlier ones that were lost.
-const MAX_RECENT: usize = 11;
-const MAX_EARLIER: usize = 3;
-/// The most operations that one sentence lists.
-const MAX_LISTED: usize = 3;
-const PATH_CHARS: usize = 90;
-const LINE_CHARS: usize = 100;
+pub(super) const FULL: &str = InjectableError::FULL.name;
+pub(super) const SHORT: &str = InjectableError::SHORT.name;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StorageFault {
     Kill,
+    /// A kill after a part of a write.
+    KillInWrite,
     /// `is_during` means that the disk was flushing for the call.
     PowerLoss {
         is_during: bool,
     },
-    /// The name of the error, or `short`.
+    /// The name of the error, `short` or `full`.
     Error(String),
 }
 
@@ -43,98 +38,20 @@ pub(crate) struct CrashStory {
     pub failure: String,
 }
 
-fn listed(mut items: Vec<String>, one: &str, many: &str) -> String {
-    if items.len() > MAX_LISTED + 1 {
-        let rest = items.drain(..items.len() - MAX_LISTED).count();
-        items.push(counted(rest as u64, one, many));
-    }
-    match items.split_last() {
-        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
-        _ => items.concat(),
-    }
-}
-
-/// Capitalizes a sentence, and breaks it into lines.
-fn wrapped(sentence: &str) -> String {
-    let mut lines = vec![String::new()];
-    for word in sentence.split(' ') {
-        match lines
-            .last_mut()
-            .filter(|line| line.chars().count() + word.chars().count() < LINE_CHARS)
-        {
-            Some(line) => *line += &format!(" {word}"),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    let mut text = lines.join("\n").trim().to_owned();
-    text.get_mut(..1)
-        .into_iter()
-        .for_each(str::make_ascii_uppercase);
-    text
-}
-
 impl CrashStory {
-    fn name(&self, path: &str) -> String {
-        let relative = path
-            .strip_prefix(&self.mount)
-            .and_then(|rest| rest.strip_prefix('/'));
-        let chars = Vec::from_iter(line(relative.unwrap_or(path), 4096).chars());
-        if chars.len() <= PATH_CHARS {
-            return String::from_iter(chars);
+    /// The operations that did not reach the disk whole.
+    pub(super) fn all_lost(&self) -> Vec<usize> {
+        Vec::from_iter((0..self.operations.len()).filter(|index| self.operations[*index].is_lost()))
+    }
+
+    /// Those that probably matter. If the failure names one of their files, they are only its operations.
+    pub(super) fn lost(&self) -> Vec<usize> {
+        let mut all = self.all_lost();
+        // Many mapped files are only shared memory, which recovery builds again.
+        let is_call = |index: &usize| self.operations[*index].form != OperationForm::Mapped;
+        if all.iter().any(is_call) {
+            all.retain(is_call);
         }
-        // The end of a path tells more than its middle.
-        let (start, end) = (
-            &chars[..PATH_CHARS / 3],
-            &chars[chars.len() - PATH_CHARS / 3 * 2..],
-        );
-        start.iter().chain(&['…']).chain(end).collect()
-    }
-
-    /// An operation as a noun.
-    fn describe(&self, operation: &FileOperation) -> String {
-        let name = self.name(&operation.path);
-        match &operation.action {
-            FileAction::Write {
-                offset: Some(offset),
-                ..
-            } => format!("the write to `{name}` at offset {offset}"),
-            FileAction::Write { .. } => format!("a write to `{name}`"),
-            FileAction::Sync(call) if name.is_empty() => format!("`{call}`"),
-            FileAction::Sync(call) => format!("{call} of `{name}`"),
-            FileAction::Create => format!("the creation of `{name}`"),
-            FileAction::Truncate(length) => {
-                format!(
-                    "the resize of `{name}` to {}",
-                    counted(*length, "byte", "bytes")
-                )
-            }
-            FileAction::Rename {
-                from,
-                is_link: true,
-            } => format!("the link from `{}` to `{name}`", self.name(from)),
-            FileAction::Rename { from, .. } => {
-                format!("the rename of `{}` to `{name}`", self.name(from))
-            }
-            FileAction::Remove => format!("the removal of `{name}`"),
-            FileAction::Read => format!("a read of `{name}`"),
-            FileAction::Tell(Some(text)) => format!("printed `{}`", line(text.trim(), 40)),
-            FileAction::Tell(None) => "sent a message".to_owned(),
-            FileAction::Idle => String::new(),
-        }
-    }
-
-    fn describe_all(&self, indices: &[usize]) -> String {
-        let all = indices
-            .iter()
-            .map(|index| self.describe(&self.operations[*index]));
-        listed(all.collect(), "earlier change", "earlier changes")
-    }
-
-    /// The operations that did not reach the disk whole. If the failure names one of their files, only those.
-    fn lost(&self) -> Vec<usize> {
-        let all = Vec::from_iter(
-            (0..self.operations.len()).filter(|index| self.operations[*index].is_lost()),
-        );
         let named_in = |text: &str| {
             let is_named = |index: &usize| {
                 let names = self
@@ -153,8 +70,12 @@ impl CrashStory {
 
     /// The first operation after the lost ones that is `wanted`, or else the last after some of them. Returns
     /// it with the lost ones before it.
-    fn overtaker(&self, wanted: impl Fn(&FileOperation) -> bool) -> Option<(usize, Vec<usize>)> {
-        let mut lost = self.lost();
+    fn overtaker(
+        &self,
+        lost: &[usize],
+        wanted: impl Fn(&FileOperation) -> bool,
+    ) -> Option<(usize, Vec<usize>)> {
+        let mut lost = lost.to_vec();
         let candidates = (lost.first()? + 1..self.operations.len())
             .filter(|index| wanted(&self.operations[*index]));
         let after_all = candidates.clone().find(|index| Some(index) > lost.last());
@@ -163,70 +84,12 @@ impl CrashStory {
         Some((index, lost))
     }
 
-    fn reordering(&self) -> Option<(usize, Vec<usize>)> {
-        self.overtaker(|it| it.fate == Some(OperationFate::Kept))
+    pub(super) fn reordering(&self, lost: &[usize]) -> Option<(usize, Vec<usize>)> {
+        self.overtaker(lost, |it| it.fate == Some(OperationFate::Kept))
     }
 
-    fn broken_promise(&self) -> Option<(usize, Vec<usize>)> {
-        self.overtaker(|it| matches!(it.action, FileAction::Tell(_)))
-    }
-
-    /// The operations after which an added sync may remove the failure, each with the advice for that case.
-    pub fn missing_syncs(&self) -> Vec<(usize, String)> {
-        let advice = |(next, lost): (usize, Vec<usize>)| {
-            let target = |index: &usize| match &self.operations[*index] {
-                it @ FileOperation {
-                    action: FileAction::Write { .. } | FileAction::Truncate(_),
-                    ..
-                } => {
-                    format!("`{}`", self.name(&it.path))
-                }
-                it => format!("the directory `{}`", self.name(it.directory())),
-            };
-            let targets = listed(
-                Vec::from_iter(BTreeSet::from_iter(lost.iter().map(target))),
-                "more",
-                "more",
-            );
-            let (last, next) = (*lost.last()?, &self.operations[next]);
-            let after = self.describe(&self.operations[last]);
-            let before = match next.action {
-                FileAction::Tell(_) => "the program reports success".to_owned(),
-                _ if self.describe(next) == after => "the next one".to_owned(),
-                _ => self.describe(next),
-            };
-            let order = self.sync_before_rename(&lost).unwrap_or_default();
-            let text = format!(
-                "Sync {targets} after {after} and before {before}. A replay with a sync there passes.{order}"
-            );
-            Some((last, wrapped(&text)))
-        };
-        [self.reordering(), self.broken_promise()]
-            .into_iter()
-            .flatten()
-            .filter_map(advice)
-            .collect()
-    }
-
-    /// Further advice if a lost write precedes its file's rename. A sync after both cures only this crash.
-    fn sync_before_rename(&self, lost: &[usize]) -> Option<String> {
-        let (mut written, operations) = (
-            BTreeSet::new(),
-            lost.iter().map(|index| &self.operations[*index]),
-        );
-        for it in operations.filter(|it| it.handle.is_some()) {
-            match &it.action {
-                FileAction::Write { .. } => _ = written.insert(&it.handle),
-                FileAction::Rename { from, .. } if written.contains(&it.handle) => {
-                    return Some(format!(
-                        " To survive an earlier crash too, sync `{}` before it gets its new name.",
-                        self.name(from)
-                    ));
-                }
-                _ => {}
-            }
-        }
-        None
+    pub(super) fn broken_promise(&self, lost: &[usize]) -> Option<(usize, Vec<usize>)> {
+        self.overtaker(lost, |it| matches!(it.action, FileAction::Tell(_)))
     }
 
     fn headline(&self) -> String {
@@ -251,11 +114,32 @@ impl CrashStory {
                     when(if *is_during { "during" } else { "before" })
                 )
             }
-            StorageFault::Error(error) if error == "short" => {
-                format!("Only half was written {}.", when("by"))
+            StorageFault::KillInWrite => {
+                format!("The process was killed {}.", when("in the middle of"))
+            }
+            StorageFault::Error(error) if error == FULL => {
+                format!("The disk became full {}.", when("at"))
+            }
+            StorageFault::Error(error) if error == SHORT && self.hits_read() => {
+                format!(
+                    "Only a part was returned {}, and reading the rest fails.",
+                    when("by")
+                )
+            }
+            StorageFault::Error(error) if error == SHORT => {
+                format!(
+                    "Only a part was stored {}, as when a disk fills up.",
+                    when("by")
+                )
             }
             StorageFault::Error(error) => format!("The error {error} was returned {}.", when("by")),
         }
+    }
+
+    fn hits_read(&self) -> bool {
+        self.operations
+            .get(self.hit)
+            .is_some_and(|it| it.action == FileAction::Read)
     }
 
     /// The rename of the file whose first write the fault has hit.
@@ -350,7 +234,10 @@ impl CrashStory {
                 )
             }));
         }
-        if failed.action == FileAction::Read {
+        if matches!(
+            failed.action,
+            FileAction::Read | FileAction::Open | FileAction::Create
+        ) {
             let discards = |it: &&FileOperation| match it.action {
                 FileAction::Truncate(length) => it.old_size > Some(length),
                 FileAction::Remove | FileAction::Rename { .. } => true,
@@ -360,7 +247,12 @@ impl CrashStory {
                 it.is_change() && (it.path == failed.path || it.has_source(&failed.path))
             });
             sentences.extend(changes.find(discards).map(|it| {
-                let advice = "A failed read does not mean that a file is damaged or ends there.";
+                let advice = match failed.action {
+                    FileAction::Read => {
+                        "A failed read does not mean that a file is damaged or ends there."
+                    }
+                    _ => "A file that cannot be opened need not be damaged or missing.",
+                };
                 format!("{} followed. {advice}", self.describe(it))
             }));
         }
@@ -390,7 +282,8 @@ impl CrashStory {
             true => "did not",
             false => "did not, or only in part",
         };
-        let (lost, reordering, promise) = (self.lost(), self.reordering(), self.broken_promise());
+        let lost = self.lost();
+        let (reordering, promise) = (self.reordering(&lost), self.broken_promise(&lost));
         if let Some((kept, lost)) = &reordering {
             let (kept, all) = (
                 self.describe(&self.operations[*kept]),
@@ -435,17 +328,35 @@ impl CrashStory {
         sentences
     }
 
-    /// The kind of fault, as far as the files show it.
-    fn weakest_fault(&self) -> &'static str {
+    /// The kind of fault as far as the files show it, and how ordinary that is.
+    fn weakest_fault(&self) -> (&'static str, &'static str) {
+        const COMMON: &str = "That happens every day.";
+        const DEVICE: &str = "That takes a failing disk, or one that is thin or on a network.";
+        const POWER: &str = "A crash of the kernel or of a virtual machine does the same.";
         let has = |fate| self.operations.iter().any(|it| it.fate == Some(fate));
-        match self.fault {
-            StorageFault::Kill => "a kill",
-            StorageFault::Error(_) => "one failed call",
-            _ if has(OperationFate::Torn) => "a power loss that tears a page",
-            _ if has(OperationFate::Partial) || self.reordering().is_some() => {
-                "a power loss that reorders writes"
+        match &self.fault {
+            StorageFault::Kill => ("a kill", COMMON),
+            StorageFault::KillInWrite => ("a kill", "It must arrive during that one call."),
+            StorageFault::Error(_) if self.hits_read() => (
+                "one failed read",
+                "That is rare, because the next read of the same data succeeds.",
+            ),
+            StorageFault::Error(error) if [FULL, SHORT, "ENOSPC"].contains(&&**error) => {
+                ("a full disk", COMMON)
             }
-            _ => "a power loss",
+            StorageFault::Error(error) if error == "EMFILE" => (
+                "one failed call",
+                "That takes a process without a free descriptor.",
+            ),
+            StorageFault::Error(_) => ("one failed call", DEVICE),
+            _ if has(OperationFate::Torn) => (
+                "a power loss that tears a page",
+                "That is rare, and takes a disk that writes less than a page at once.",
+            ),
+            _ if has(OperationFate::Partial) || self.reordering(&self.lost()).is_some() => {
+                ("a power loss that reorders writes", POWER)
+            }
+            _ => ("a power loss", POWER),
         }
     }
 
@@ -453,6 +364,10 @@ impl CrashStory {
         let mut sentences = vec![self.headline()];
         match self.fault {
             StorageFault::Kill => sentences.push(self.interruption()),
+            StorageFault::KillInWrite => sentences.push(
+                "Linux copies a write page by page, and a kill ends it between two pages."
+                    .to_owned(),
+            ),
             StorageFault::PowerLoss { .. } => sentences.extend(self.losses()),
             StorageFault::Error(_) => sentences.extend(self.reaction(self.hit)),
         }
@@ -460,89 +375,11 @@ impl CrashStory {
             "`check` had changed files before the fault, and ran again after it. If it consumes what it \
              looks for, or cannot be repeated, the mistake is in the check.".to_owned()
         }));
+        let (fault, frequency) = self.weakest_fault();
         sentences.push(match self.is_only_fault {
-            true => format!(
-                "The weakest fault that showed this failure is {}.",
-                self.weakest_fault()
-            ),
-            false => format!(
-                "This is the last of several faults, and {}.",
-                self.weakest_fault()
-            ),
+            true => format!("The weakest fault that showed this failure is {fault}. {frequency}"),
+            false => format!("This is the last of several faults, and {fault}."),
         });
         Vec::from_iter(sentences.iter().map(|sentence| wrapped(sentence))).join("\n")
-    }
-
-    fn row(&self, operation: &FileOperation) -> Option<String> {
-        let name = self.name(&operation.path);
-        let (verb, object) = match &operation.action {
-            FileAction::Write { offset, length, .. } => {
-                let place = offset
-                    .map(|offset| format!(" at {}", thousands(offset)))
-                    .unwrap_or_default();
-                (
-                    "write",
-                    format!("{name}, {}{place}", counted(*length, "byte", "bytes")),
-                )
-            }
-            FileAction::Sync(call) => (*call, name),
-            FileAction::Create => ("create", name),
-            FileAction::Truncate(length) => (
-                "resize",
-                format!("{name} to {}", counted(*length, "byte", "bytes")),
-            ),
-            FileAction::Rename { from, is_link } => (
-                if *is_link { "link" } else { "rename" },
-                format!("{} → {name}", self.name(from)),
-            ),
-            FileAction::Remove => ("remove", name),
-            FileAction::Read => ("read", name),
-            FileAction::Tell(Some(text)) => ("print", line(text.trim(), 60)),
-            FileAction::Tell(None) => ("send", String::new()),
-            FileAction::Idle => return None,
-        };
-        let mark = match operation.fate {
-            Some(OperationFate::Kept) => "kept",
-            Some(OperationFate::Lost) => "LOST",
-            Some(OperationFate::Partial) => "PARTLY",
-            Some(OperationFate::Torn) => "TORN",
-            None => operation.error.unwrap_or_default(),
-        };
-        Some(
-            format!("{mark:<7} {verb:<9} {object}")
-                .trim_end()
-                .to_owned(),
-        )
-    }
-
-    /// The operations around the fault, one on each line.
-    pub fn picture(&self) -> String {
-        let first = self.operations.len().saturating_sub(MAX_RECENT);
-        let earlier = self
-            .lost()
-            .into_iter()
-            .filter(|index| *index < first)
-            .rev()
-            .take(MAX_EARLIER);
-        let shown = BTreeSet::from_iter(earlier.chain(first..self.operations.len()));
-        let (label, marked) = match self.fault {
-            StorageFault::Kill => ("the process is killed", self.hit),
-            StorageFault::PowerLoss { is_during } => {
-                ("the power fails", self.hit + usize::from(is_during))
-            }
-            StorageFault::Error(_) => ("the call above fails", self.hit + 1),
-        };
-        let (mut rows, mut next) = (Vec::new(), 0);
-        for index in shown.into_iter().chain([self.operations.len()]) {
-            rows.extend((index > next).then(|| format!("{:<7} …", "")));
-            rows.extend((index == marked).then(|| format!("─────── {label}")));
-            rows.extend(
-                self.operations
-                    .get(index)
-                    .and_then(|operation| self.row(operation)),
-            );
-            next = index + 1;
-        }
-        rows.join("\n")
     }
 }

@@ -151,7 +151,11 @@ fn the_story_is_about_the_file_that_the_failure_names() {
         text.contains(order) && !text.contains("debug.log") && !text.contains('\u{1b}'),
         "{text}"
     );
-    let (index, advice) = story.missing_syncs().remove(0);
+    let SyncAdvice {
+        after: index,
+        text: advice,
+        ..
+    } = story.missing_syncs().remove(0);
     assert!(
         index == 0 && advice.starts_with("Sync `new` after the write"),
         "{advice}"
@@ -223,7 +227,7 @@ fn a_file_is_to_be_synced_before_its_rename() {
         FileOperation::new(Tell(Some("saved".to_owned())), ""),
     ];
     let story = story(judged(operations, &[("state", 2, b"0")]), "");
-    let advice = story.missing_syncs().remove(0).1.replace('\n', " ");
+    let advice = story.missing_syncs().remove(0).text.replace('\n', " ");
     assert!(
         advice.contains("sync `new` before it gets its new name"),
         "{advice}"
@@ -300,7 +304,7 @@ fn advice_tells_two_renames_of_the_same_names_apart() {
         fate: Some(fate),
         ..on(file, "db", rename("/data/new"))
     });
-    let advice = story(operations.into(), "").missing_syncs().remove(0).1;
+    let advice = story(operations.into(), "").missing_syncs().remove(0).text;
     assert!(
         advice.contains("`new` to `db` and before the next one."),
         "{advice}"

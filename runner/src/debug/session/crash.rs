@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use chaosrun_vmm::trace::{CallPhase, TRAP_STOP_NS};
+use chaosrun_vmm::trace::{CallKind, CallPhase, TRAP_STOP_NS, partial_write_site};
 use serde::Deserialize;
 use syscalls::Sysno;
 
@@ -13,8 +13,8 @@ use super::guest_calls::{GuestCaller, call_number};
 use super::node_files::NodeFileSystem;
 use super::{DebugError, DebugSession, StackFrame};
 use crate::debug::crash::{
-    CrashStory, FileAction, FileOperation, StorageFault, SurvivingFiles, assign_fates,
-    follow_renames, unsynced_directories,
+    CrashStory, FileAction, FileAttribute, FileOperation, StorageFault, SurvivingFiles,
+    assign_fates, follow_renames, unsynced_directories,
 };
 use crate::outcome::event::{FaultStage, InjectedFault, NodeLifecycle, RunEventKind};
 use crate::outcome::text::line;
@@ -27,6 +27,8 @@ const MAX_AFTER: usize = 5;
 /// The limits on the operations of a run without faults, and on the files that are listed after a power loss.
 const MAX_OPERATIONS: usize = 100_000;
 const MAX_FILES: usize = 3_000;
+/// So much of a hole is compared with zeros.
+const MAX_HOLE_BYTES: u64 = 1 << 20;
 /// How long the reaction to a failed call is followed.
 const REACTION_NS: u64 = 100_000_000;
 /// Frames with these prefixes belong to a language's library.
@@ -91,6 +93,10 @@ impl ExplainedCrash {
     }
 }
 
+const fn is_lookup(call: &FileCall) -> bool {
+    matches!(call.operation.action, FileAction::Read | FileAction::Open)
+}
+
 /// An inlined function has only a short name, so its source shows where it belongs.
 const LIBRARY_SOURCES: [&str; 5] = ["/rustc/", "sysdeps/", "/rustix-", "/nix-", "/memmap2-"];
 
@@ -153,14 +159,21 @@ fn read_survivors(
     );
     while let Some(path) = waiting.pop_if(|_| files.names.len() < MAX_FILES) {
         let name = path.to_string_lossy().into_owned();
-        let status = (!files.names.contains_key(&name)).then(|| caller.status(&path, false));
-        let Some(Ok((mode, size))) = status else {
+        let stamp = (!files.names.contains_key(&name)).then(|| caller.stamp_at(&path, false));
+        let Some(Ok(stamp)) = stamp else {
             continue;
         };
         let handle = caller.handle_at(path.as_os_str().as_bytes())?;
-        files.sizes.insert(handle.clone(), size);
+        files.sizes.insert(handle.clone(), stamp.size);
+        for attribute in [FileAttribute::Mode, FileAttribute::Owner] {
+            files.attributes.extend(
+                stamp
+                    .attribute(attribute)
+                    .map(|it| ((handle.clone(), attribute), it)),
+            );
+        }
         files.names.insert(name, handle);
-        if mode & libc::S_IFMT == libc::S_IFDIR {
+        if stamp.is(libc::S_IFDIR) {
             waiting.splice(..0, caller.children(&path)?);
         }
     }
@@ -170,20 +183,19 @@ fn read_survivors(
             .names
             .iter()
             .find(|(_, handle)| Some(*handle) == operation.handle.as_ref());
-        if let (
-            FileAction::Write {
-                offset: Some(offset),
-                data,
-                ..
-            },
-            Some((name, _)),
-        ) = (&operation.action, name)
-        {
+        let range = match &operation.action {
+            FileAction::Write { offset, data, .. } => offset.map(|it| (it, data.len() as u64)),
+            FileAction::Space { offset, length, .. } => {
+                Some((*offset, MAX_HOLE_BYTES.min(*length)))
+            }
+            _ => None,
+        };
+        if let (Some((offset, length)), Some((name, _))) = (range, name) {
             let path = caller.put_path(name.as_bytes())?;
             let file = caller.call(Sysno::open, &[path, libc::O_NONBLOCK as u64])?;
             files
                 .ranges
-                .insert(index, caller.read_at(file, *offset, data.len() as u64)?);
+                .insert(index, caller.read_at(file, offset, length)?);
             caller.call(Sysno::close, &[file])?;
         }
     }
@@ -317,7 +329,9 @@ impl DebugSession<'_> {
         if let Some((hit, hit_ns)) = hit.zip(hit_ns).filter(|_| is_error) {
             let span = hit_ns - 1..boot.end.min(at_ns + REACTION_NS);
             let mut later = self.file_calls(node, span, MAX_OPERATIONS, site)?;
-            later.retain(|it| it.operation.action != FileAction::Read || it.entry.at_ns == hit_ns);
+            later.retain(|it| {
+                !is_lookup(it) || it.operation.error.is_some() || it.entry.at_ns == hit_ns
+            });
             let reaction = later
                 .into_iter()
                 .take_while(|it| it.operation.action != FileAction::Idle);
@@ -327,11 +341,10 @@ impl DebugSession<'_> {
         for mut call in calls {
             entries.extend(call.call.as_ref().map(|it| (call.entry.at_ns, it.site)));
             let is_hit = Some(call.entry.at_ns) == hit_ns;
-            let is_noise = call.operation.action == FileAction::Read
-                || call
-                    .operation
-                    .error
-                    .is_some_and(|error| !["EIO", "ENOSPC"].contains(&error));
+            let is_noise = match call.operation.error {
+                Some(error) => !["EIO", "ENOSPC"].contains(&error),
+                None => is_lookup(&call),
+            };
             if is_noise && !is_hit {
                 continue;
             }
@@ -370,11 +383,20 @@ impl DebugSession<'_> {
             .as_u64()
             .filter(|_| phase != CallPhase::After)
             .map(|site| site as u32);
+        let is_partial = call["syscall"] == CallKind::PartialWrite.name();
+        let site = site.map(|site| {
+            if is_partial {
+                partial_write_site(site)
+            } else {
+                site
+            }
+        });
         let kind = match (&*fault.name, text("error")) {
             (_, Some(error)) => StorageFault::Error(error),
+            ("process-kill", _) if is_partial => StorageFault::KillInWrite,
             ("process-kill", _) => StorageFault::Kill,
             _ => StorageFault::PowerLoss {
-                is_during: matches!(phase, CallPhase::Flush(_)),
+                is_during: is_partial || matches!(phase, CallPhase::Flush(_)),
             },
         };
         let (calls, hit, entries) =

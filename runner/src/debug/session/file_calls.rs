@@ -1,21 +1,18 @@
 //! The operations of a node's programs on its mounted disks, taken by replay.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use chaosrun_protocol::store::OUTPUT_PIPE_MODE;
 use chaosrun_simulator::internal::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::{CallKind, TracedCall};
 use syscalls::{Errno, Sysno};
 
-use super::guest_calls::{ARGUMENTS, GuestCaller, RAX, RSP, call_number, error_number};
-use super::node_files::NodeFileSystem;
+use super::guest_calls::{ARGUMENTS, RAX, RSP, call_number, error_number};
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
-use crate::debug::crash::{FileAction, FileOperation};
+use crate::debug::crash::{FileAction, FileAttribute, FileOperation, OperationForm, SpaceChange};
 use crate::plan::Plan;
 use crate::plan::workload::IDLE_PROGRAM;
 
@@ -23,8 +20,9 @@ use crate::plan::workload::IDLE_PROGRAM;
 const MAX_WRITE: usize = 8 << 20;
 const MAX_DATA: usize = 64 << 20;
 const MAX_PRINTED: usize = 80;
-/// What a file from `O_TMPFILE` is called.
-const UNNAMED: &str = "(unnamed)";
+const SECTOR: u64 = 512;
+/// Stores are one operation if they are no further apart.
+const STORE_GAP: u64 = 4096;
 
 /// An operation with the call that made it.
 pub(super) struct FileCall {
@@ -34,8 +32,8 @@ pub(super) struct FileCall {
     pub call: Option<TracedCall>,
     pub returned_ns: Option<u64>,
     process: u64,
-    number: Sysno,
-    arguments: [u64; 6],
+    pub number: Sysno,
+    pub arguments: [u64; 6],
     /// The stack pointer and the address that it returns with.
     caller: (u64, u64),
 }
@@ -46,32 +44,55 @@ struct FileCallProbe {
     calls: VecDeque<FileCall>,
     limit: usize,
     data_bytes: usize,
-    /// The site of the only reads that are wanted.
-    read_site: Option<u32>,
+    /// The site of the fault. Reads and plain opens are wanted only there, and a store there stands alone.
+    hit_site: Option<u32>,
+    /// If the last call is a store whose data has yet to be read, the address of the start of its file.
+    open_store: Option<u64>,
 }
 
 /// The arguments that name the old path of a rename or link.
-fn source_of(number: Sysno, arguments: &[u64; 6]) -> (u64, u64) {
+pub(super) fn source_of(number: Sysno, arguments: &[u64; 6]) -> (u64, u64) {
     match number {
         Sysno::rename | Sysno::link => (libc::AT_FDCWD as u64, arguments[0]),
         _ => (arguments[0], arguments[1]),
     }
 }
 
-/// The handle of the file that a rename or link starts from. A descriptor's path becomes [`UNNAMED`].
-fn identify_source(
-    caller: &mut GuestCaller<'_>,
-    from: &mut String,
-    (directory, name): (u64, u64),
-) -> io::Result<Vec<u8>> {
-    let descriptor = from
-        .strip_prefix("/proc/self/fd/")
-        .and_then(|it| it.parse().ok());
-    let Some(file) = descriptor.or(from.is_empty().then_some(directory)) else {
-        return caller.file_handle(directory, Some(name));
+fn allocation(&[_, mode, offset, length, ..]: &[u64; 6]) -> FileAction {
+    let has = |flag: i32| mode as i32 & flag != 0;
+    let change = match mode {
+        0 => return FileAction::Truncate(offset.saturating_add(length)),
+        _ if has(libc::FALLOC_FL_PUNCH_HOLE) => SpaceChange::Punch,
+        _ if has(libc::FALLOC_FL_ZERO_RANGE) => SpaceChange::Zero,
+        _ if has(libc::FALLOC_FL_COLLAPSE_RANGE) => SpaceChange::Collapse,
+        _ if has(libc::FALLOC_FL_INSERT_RANGE) => SpaceChange::Insert,
+        _ => SpaceChange::Reserve,
     };
-    UNNAMED.clone_into(from);
-    caller.file_handle(file, None)
+    FileAction::Space {
+        change,
+        offset,
+        length,
+    }
+}
+
+const fn attribute_of(number: Sysno) -> FileAttribute {
+    use Sysno::*;
+    match number {
+        chmod | fchmod | fchmodat | fchmodat2 => FileAttribute::Mode,
+        chown | fchown | lchown | fchownat => FileAttribute::Owner,
+        utime | utimes | futimesat | utimensat => FileAttribute::Times,
+        _ => FileAttribute::Extended,
+    }
+}
+
+const fn form_of(number: Sysno, arguments: &[u64; 6]) -> OperationForm {
+    match number {
+        Sysno::ioctl => OperationForm::Cloned,
+        Sysno::renameat2 if arguments[4] as u32 & libc::RENAME_EXCHANGE != 0 => {
+            OperationForm::Exchange
+        }
+        _ => OperationForm::Plain,
+    }
 }
 
 fn action_of(
@@ -92,9 +113,9 @@ fn action_of(
         }
         CallKind::Fsync | CallKind::Fdatasync | CallKind::Sync => FileAction::Sync(number.name()),
         CallKind::Create => FileAction::Create,
-        CallKind::Truncate if number == Sysno::fallocate => {
-            FileAction::Truncate(arguments[2].saturating_add(arguments[3]))
-        }
+        CallKind::Truncate if number == Sysno::fallocate => allocation(arguments),
+        CallKind::Metadata => FileAction::Metadata(attribute_of(number), None),
+        CallKind::Open => FileAction::Open,
         CallKind::Truncate => FileAction::Truncate(arguments[1]),
         CallKind::Rename => {
             let start = source_of(number, arguments).1;
@@ -104,7 +125,7 @@ fn action_of(
                 String::from_utf8_lossy(&Vec::from_iter(bytes.take_while(|byte| *byte != 0)))
                     .into_owned();
             FileAction::Rename {
-                from,
+                from: thread.identity.details.source.clone().unwrap_or(from),
                 is_link: matches!(number, Sysno::link | Sysno::linkat),
             }
         }
@@ -115,16 +136,20 @@ fn action_of(
     })
 }
 
-/// The position in a command's output, if that is kept for its check. In the driver's pipe, it is 0.
-fn kept_output_position(caller: &mut GuestCaller<'_>, file: u64) -> Option<u64> {
-    let status = caller.status(Path::new("/proc/self/fd/1"), true);
-    let is_kept = status.is_ok_and(|(mode, _)| mode == libc::S_IFIFO | OUTPUT_PIPE_MODE);
-    // Machine model 3 has a disk in place of the pipe.
-    let position = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64]);
-    position.ok().or(is_kept.then_some(0))
-}
-
 impl FileCall {
+    fn new(operation: FileOperation, thread: &ProbedThread<'_>, number: Sysno) -> Self {
+        Self {
+            operation,
+            entry: ThreadTransition::of(thread),
+            call: thread.identity.call.clone(),
+            returned_ns: None,
+            process: thread.identity.process,
+            number,
+            arguments: ARGUMENTS.map(|register| thread.regs[register]),
+            caller: (thread.regs[RSP], thread.rip),
+        }
+    }
+
     fn data_bytes(&self) -> usize {
         match &self.operation.action {
             FileAction::Write { data, .. } => data.len(),
@@ -142,95 +167,6 @@ impl FileCall {
             *length = result;
             data.truncate(result as usize);
         }
-    }
-
-    /// Tells a file from `O_TMPFILE` from its directory, whose path opened it.
-    fn mark_unnamed(&mut self, caller: &mut GuestCaller<'_>) {
-        use Sysno::*;
-        let file = match self.number {
-            copy_file_range | splice => self.arguments[2],
-            write | writev | pwrite64 | pwritev | pwritev2 | sendfile | fsync | fdatasync
-            | ftruncate | fallocate => self.arguments[0],
-            _ => return,
-        };
-        let flags = caller.call(fcntl, &[file, libc::F_GETFL as u64]);
-        if flags.is_ok_and(|flags| flags as i32 & libc::O_TMPFILE == libc::O_TMPFILE) {
-            self.operation.path += &format!("/{UNNAMED}");
-        }
-    }
-
-    /// Asks the kernel which file and offset the call will use. Returns whether it can change anything.
-    fn identify(&mut self, caller: &mut GuestCaller<'_>) -> io::Result<bool> {
-        self.mark_unnamed(caller);
-        let Self {
-            operation,
-            number,
-            arguments,
-            ..
-        } = self;
-        let (path, file) = (operation.path.clone(), arguments[0]);
-        let size_at = |caller: &mut GuestCaller<'_>| {
-            caller.status(Path::new(&path), true).map(|status| status.1)
-        };
-        match &mut operation.action {
-            FileAction::Write { offset, .. } => {
-                let file = if matches!(number, Sysno::copy_file_range | Sysno::splice) {
-                    arguments[2]
-                } else {
-                    file
-                };
-                let position = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64])?;
-                let size = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_END as u64])?;
-                let appends = caller.call(Sysno::fcntl, &[file, libc::F_GETFL as u64])?
-                    & libc::O_APPEND as u64
-                    != 0;
-                let has_offset =
-                    matches!(number, Sysno::pwrite64 | Sysno::pwritev | Sysno::pwritev2);
-                let given = Some(arguments[3]).filter(|offset| has_offset && *offset != u64::MAX);
-                *offset = Some(if appends {
-                    size
-                } else {
-                    given.unwrap_or(position)
-                });
-                (operation.handle, operation.old_size) =
-                    (Some(caller.file_handle(file, None)?), Some(size));
-            }
-            FileAction::Tell(Some(_)) => operation.old_size = kept_output_position(caller, file),
-            FileAction::Sync("fsync" | "fdatasync") => {
-                operation.handle = Some(caller.file_handle(file, None)?)
-            }
-            FileAction::Truncate(length) if *number != Sysno::truncate => {
-                let size = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_END as u64])?;
-                *length = if *number == Sysno::fallocate {
-                    size.max(*length)
-                } else {
-                    *length
-                };
-                (operation.handle, operation.old_size) =
-                    (Some(caller.file_handle(file, None)?), Some(size));
-            }
-            FileAction::Rename { from, .. } => {
-                operation.handle = Some(identify_source(
-                    caller,
-                    from,
-                    source_of(*number, arguments),
-                )?);
-            }
-            FileAction::Create | FileAction::Truncate(_) | FileAction::Remove => {
-                operation.old_size = size_at(caller).ok();
-                if operation.action == FileAction::Create {
-                    caller.call(*number, arguments)?;
-                    match (operation.old_size, size_at(caller)?) {
-                        (Some(1..), 0) => operation.action = FileAction::Truncate(0),
-                        (Some(_), _) => return Ok(false),
-                        (None, _) => {}
-                    }
-                }
-                operation.handle = Some(caller.handle_at(path.as_bytes())?);
-            }
-            _ => {}
-        }
-        Ok(true)
     }
 }
 
@@ -265,23 +201,93 @@ pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>, pla
 }
 
 impl FileCallProbe {
+    fn is_mounted(&self, file: &str) -> bool {
+        self.mounts
+            .iter()
+            .any(|mount| Path::new(file).starts_with(mount))
+    }
+
+    fn push(&mut self, call: FileCall) {
+        self.data_bytes += call.data_bytes();
+        self.calls.push_back(call);
+        while self.calls.len() > self.limit || self.data_bytes > MAX_DATA {
+            self.data_bytes -= self.calls.pop_front().map_or(0, |call| call.data_bytes());
+        }
+    }
+
+    /// Reads what the last stores have left, if they are this process's. Pages between them may be absent.
+    fn read_stores(&mut self, thread: &ProbedThread<'_>) {
+        if let Some(last) = self
+            .calls
+            .back_mut()
+            .filter(|it| it.process == thread.identity.process)
+            && let Some(origin) = self.open_store.take()
+            && let FileAction::Write {
+                offset: Some(offset),
+                length,
+                data,
+            } = &mut last.operation.action
+        {
+            self.data_bytes -= data.len();
+            *data = thread
+                .read(origin.wrapping_add(*offset), *length as usize)
+                .unwrap_or_default();
+            self.data_bytes += data.len();
+        }
+    }
+
+    /// Adds a store to the last operation, and returns whether that is a store nearby.
+    fn extend_stores(&mut self, call: &TracedCall, sector: u64) -> bool {
+        let is_hit = |call: Option<&TracedCall>| call.map(|it| it.site) == self.hit_site;
+        let Some(last) = self.calls.back_mut().filter(|it| {
+            it.operation.form == OperationForm::Mapped
+                && call.file.as_deref() == Some(&it.operation.path)
+                && !is_hit(Some(call))
+        }) else {
+            return false;
+        };
+        let FileAction::Write {
+            offset: Some(offset),
+            length,
+            ..
+        } = &mut last.operation.action
+        else {
+            return false;
+        };
+        let (start, end) = (
+            sector.min(*offset),
+            (sector + SECTOR).max(*offset + *length),
+        );
+        let is_near = end - start <= (*length + STORE_GAP).min(MAX_WRITE as u64);
+        if is_near {
+            (*offset, *length) = (start, end - start);
+        }
+        is_near
+    }
+
     fn operation(
         &self,
         thread: &ProbedThread<'_>,
         number: Sysno,
         arguments: &[u64; 6],
     ) -> Option<FileOperation> {
-        let is_mounted = |file: &str| {
-            self.mounts
-                .iter()
-                .any(|mount| Path::new(file).starts_with(mount))
-        };
         match &thread.identity.call {
-            Some(call) if call.file.as_deref().is_none_or(is_mounted) => {
+            Some(call)
+                if call
+                    .file
+                    .as_deref()
+                    .is_none_or(|file| self.is_mounted(file)) =>
+            {
                 let action = action_of(call, number, arguments, thread)?;
-                let is_wanted = action != FileAction::Read || self.read_site == Some(call.site);
-                is_wanted
-                    .then(|| FileOperation::new(action, call.file.as_deref().unwrap_or_default()))
+                if matches!(action, FileAction::Read | FileAction::Open)
+                    && self.hit_site != Some(call.site)
+                {
+                    return None;
+                }
+                Some(FileOperation {
+                    form: form_of(number, arguments),
+                    ..FileOperation::new(action, call.file.as_deref().unwrap_or_default())
+                })
             }
             None if arguments[0] == 1
                 && !["", "chaosrun-guest"].contains(&&*thread.identity.program) =>
@@ -301,7 +307,43 @@ impl MachineProbe for FileCallProbe {
         true
     }
 
+    fn watches_stores(&self) -> bool {
+        true
+    }
+
+    fn on_store(&mut self, thread: &ProbedThread<'_>) {
+        let (details, call) = (&thread.identity.details, thread.identity.call.as_ref());
+        let Some((call, file)) = call.and_then(|it| Some((it, it.file.as_deref()?))) else {
+            return;
+        };
+        if !self.is_mounted(file) || details.offset > i64::MAX as u64 {
+            return;
+        }
+        let sector = details.offset / SECTOR * SECTOR;
+        if !self.extend_stores(call, sector) {
+            self.read_stores(thread);
+            let action = FileAction::Write {
+                offset: Some(sector),
+                length: SECTOR,
+                data: Vec::new(),
+            };
+            let operation = FileOperation {
+                form: OperationForm::Mapped,
+                ..FileOperation::new(action, file)
+            };
+            // No return belongs to it.
+            self.push(FileCall {
+                caller: (0, 0),
+                ..FileCall::new(operation, thread, Sysno::mmap)
+            });
+        }
+        self.open_store = Some(details.address.wrapping_sub(details.offset));
+    }
+
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
+        if thread.is_call {
+            self.read_stores(thread);
+        }
         let caller = (thread.regs[RSP], thread.rip);
         let last = self
             .calls
@@ -319,22 +361,8 @@ impl MachineProbe for FileCallProbe {
             pending.map(drop),
             self.operation(thread, number, &arguments),
         ) {
-            let (entry, call) = (ThreadTransition::of(thread), thread.identity.call.clone());
-            let call = FileCall {
-                operation,
-                entry,
-                call,
-                returned_ns: None,
-                process: thread.identity.process,
-                number,
-                arguments,
-                caller,
-            };
-            self.data_bytes += call.data_bytes();
-            self.calls.push_back(call);
-        }
-        while self.calls.len() > self.limit || self.data_bytes > MAX_DATA {
-            self.data_bytes -= self.calls.pop_front().map_or(0, |call| call.data_bytes());
+            self.open_store = None;
+            self.push(FileCall::new(operation, thread, number));
         }
     }
 }
@@ -349,43 +377,23 @@ impl DebugSession<'_> {
             .collect()
     }
 
-    /// The last `limit` operations in `span`. Reads count only at `read_site`.
+    /// The last `limit` operations in `span`. Reads and plain opens count only at `hit_site`.
     pub(super) fn file_calls(
         &mut self,
         node: usize,
         span: Range<u64>,
         limit: usize,
-        read_site: Option<u32>,
+        hit_site: Option<u32>,
     ) -> Result<Vec<FileCall>, DebugError> {
         let probe = FileCallProbe {
             mounts: self.mounts(node),
             calls: VecDeque::new(),
             limit,
             data_bytes: 0,
-            read_site,
+            hit_site,
+            open_store: None,
         };
         let probe = self.timeline.observe(node, span, probe, &mut |_| false)?;
         Ok(std::mem::take(&mut probe.get().calls).into())
-    }
-
-    /// Completes a call with what only the kernel knows. Returns `false` if it merely opens a file.
-    pub(super) fn identify_call(
-        &mut self,
-        node: usize,
-        call: &mut FileCall,
-    ) -> Result<bool, DebugError> {
-        if matches!(
-            call.operation.action,
-            FileAction::Tell(None) | FileAction::Idle | FileAction::Read
-        ) {
-            return Ok(true);
-        }
-        self.timeline.go_to(call.entry.at_ns)?;
-        Ok(self.timeline.with_scratch_world(|world| {
-            let caller = GuestCaller::attach(world, node, Some(call.entry.thread)).with_buffer();
-            Ok(caller
-                .and_then(|mut caller| call.identify(&mut caller))
-                .unwrap_or(true))
-        })?)
     }
 }

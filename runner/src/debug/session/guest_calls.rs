@@ -3,6 +3,9 @@
 //! This needs nothing from the guest's programs, and works with the init of every release.
 
 use std::io;
+use std::mem::offset_of;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use chaosrun_simulator::internal::SharedProbe;
 use chaosrun_vmm::CpuState;
@@ -11,6 +14,7 @@ use chaosrun_vmm::world::{PowerState, World, WorldCommand};
 use syscalls::Sysno;
 
 use super::threads::QUERY_TIMEOUT_NS;
+use crate::debug::crash::FileAttribute;
 use crate::guest_exec::encode_named_request;
 
 pub(super) const RAX: usize = 0;
@@ -21,6 +25,42 @@ pub(super) const SYSCALL_BYTES: u64 = 2;
 const BUFFER_BYTES: u64 = 256 << 10;
 /// In a child of init, this is init's executable.
 const HELPER: &str = "/proc/self/exe";
+
+/// A file in the terms of a thread's own calls.
+#[derive(Clone, Copy)]
+pub(super) enum GuestFile {
+    Open(u64),
+    /// `name` is the address of a path, and `follows` applies to a symbolic link at its end.
+    Named {
+        directory: u64,
+        name: u64,
+        follows: bool,
+    },
+}
+
+/// The parts of a file's status that a program can change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct FileStamp {
+    pub inode: u64,
+    pub mode: u32,
+    pub owner: u64,
+    pub size: u64,
+    pub modified: (u64, u64),
+}
+
+impl FileStamp {
+    pub const fn attribute(self, attribute: FileAttribute) -> Option<u64> {
+        match attribute {
+            FileAttribute::Mode => Some(self.mode as u64),
+            FileAttribute::Owner => Some(self.owner),
+            FileAttribute::Times | FileAttribute::Extended => None,
+        }
+    }
+
+    pub const fn is(self, kind: u32) -> bool {
+        self.mode & libc::S_IFMT == kind
+    }
+}
 
 /// The call that a thread is making.
 pub(super) fn call_number(thread: &ProbedThread<'_>) -> Option<Sysno> {
@@ -196,20 +236,76 @@ impl<'w> GuestCaller<'w> {
         self.get(length)
     }
 
-    /// The kernel's handle for the file that `path` names, relative to `directory`. `path` is an address, or
-    /// `None` for the descriptor's own file.
-    pub fn file_handle(&mut self, directory: u64, path: Option<u64>) -> io::Result<Vec<u8>> {
+    /// The start of the path at an address of the thread.
+    pub fn path_at(&mut self, address: u64) -> io::Result<String> {
+        let mut bytes = [0; 64];
+        self.transfer(0, |machine, space| {
+            machine.read_linear(space, address, &mut bytes);
+            0
+        })?;
+        let path = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
+        Ok(String::from_utf8_lossy(path).into_owned())
+    }
+
+    pub fn stamp(&mut self, file: GuestFile) -> io::Result<FileStamp> {
+        let buffer = self.buffer;
+        match file {
+            GuestFile::Open(file) => self.call(Sysno::fstat, &[file, buffer])?,
+            GuestFile::Named {
+                directory,
+                name,
+                follows,
+            } => {
+                let flags = libc::AT_EMPTY_PATH
+                    | if follows {
+                        0
+                    } else {
+                        libc::AT_SYMLINK_NOFOLLOW
+                    };
+                self.call(Sysno::newfstatat, &[directory, name, buffer, flags as u64])?
+            }
+        };
+        let status = self.get(size_of::<libc::stat>() as u64)?;
+        let word = |offset: usize| u64::from_le_bytes(status[offset..].as_chunks().0[0]);
+        Ok(FileStamp {
+            inode: word(offset_of!(libc::stat, st_ino)),
+            mode: word(offset_of!(libc::stat, st_mode)) as u32,
+            // The group follows the user.
+            owner: word(offset_of!(libc::stat, st_uid)),
+            size: word(offset_of!(libc::stat, st_size)),
+            modified: (
+                word(offset_of!(libc::stat, st_mtime)),
+                word(offset_of!(libc::stat, st_mtime_nsec)),
+            ),
+        })
+    }
+
+    /// Like [`Self::stamp`], for an absolute path.
+    pub fn stamp_at(&mut self, path: &Path, follows: bool) -> io::Result<FileStamp> {
+        let name = self.put_path(path.as_os_str().as_bytes())?;
+        self.stamp(GuestFile::Named {
+            directory: libc::AT_FDCWD as u64,
+            name,
+            follows,
+        })
+    }
+
+    /// The kernel's handle for a file.
+    pub fn file_handle(&mut self, file: GuestFile) -> io::Result<Vec<u8>> {
         // A `struct file_handle` with room for MAX_HANDLE_SZ bytes, the mount's ID and an empty string.
         let mut request = [0; 8 + 128 + 8];
         request[0] = 128;
         let handle = self.put(&request)?;
-        let arguments = [
-            directory,
-            path.unwrap_or(handle + 140),
-            handle,
-            handle + 136,
-            libc::AT_EMPTY_PATH as u64,
-        ];
+        let (directory, name, follows) = match file {
+            GuestFile::Open(file) => (file, handle + 140, false),
+            GuestFile::Named {
+                directory,
+                name,
+                follows,
+            } => (directory, name, follows),
+        };
+        let flags = libc::AT_EMPTY_PATH | if follows { libc::AT_SYMLINK_FOLLOW } else { 0 };
+        let arguments = [directory, name, handle, handle + 136, flags as u64];
         self.call(Sysno::name_to_handle_at, &arguments)?;
         self.get(8 + 128)
     }
@@ -218,7 +314,11 @@ impl<'w> GuestCaller<'w> {
     pub fn handle_at(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
         const AFTER_REQUEST: usize = 256;
         let buffer = self.put(&[&[0; AFTER_REQUEST], path, &[0]].concat())?;
-        self.file_handle(libc::AT_FDCWD as u64, Some(buffer + AFTER_REQUEST as u64))
+        self.file_handle(GuestFile::Named {
+            directory: libc::AT_FDCWD as u64,
+            name: buffer + AFTER_REQUEST as u64,
+            follows: false,
+        })
     }
 
     /// Up to `length` bytes of an open file.

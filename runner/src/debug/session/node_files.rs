@@ -75,15 +75,7 @@ impl GuestCaller<'_> {
 
 impl NodeFileSystem for GuestCaller<'_> {
     fn status(&mut self, path: &Path, follow: bool) -> io::Result<FileStatus> {
-        let buffer = self.put_path(bytes_of(path))?;
-        self.call(
-            if follow { Sysno::stat } else { Sysno::lstat },
-            &[buffer, buffer],
-        )?;
-        let status = self.get(size_of::<libc::stat>() as u64)?;
-        let word = |offset: usize| u64::from_le_bytes(status.as_chunks().0[offset / 8]);
-        let mode = word(std::mem::offset_of!(libc::stat, st_mode)) as u32;
-        Ok((mode, word(std::mem::offset_of!(libc::stat, st_size))))
+        self.stamp_at(path, follow).map(|it| (it.mode, it.size))
     }
 
     fn read(&mut self, path: &Path) -> io::Result<Vec<u8>> {

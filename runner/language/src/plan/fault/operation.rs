@@ -36,9 +36,13 @@ impl InjectableError {
         Self::new("EMFILE", 24, &["accept"]),
     ];
 
-    /// Not an error number, but a write that transfers half of its data.
+    /// Not an error number, but a transfer of about half of the data.
     #[doc(hidden)]
     pub const SHORT: Self = Self::new("short", 0, &["write"]);
+
+    /// Not one error, but a disk that stays full.
+    #[doc(hidden)]
+    pub const FULL: Self = Self::new("full", 0, &["write", "truncate", "create"]);
 
     const fn new(name: &'static str, number: u16, calls: &'static [&'static str]) -> Self {
         Self {
@@ -62,13 +66,20 @@ impl InjectableError {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .chain([Self::SHORT])
+            .chain([Self::SHORT, Self::FULL])
             .find(|error| error.name == name)
     }
 
-    /// Whether a trigger may inject it into this kind of call. Reads are traced only if they are named.
-    pub(in crate::plan) fn applies_to(self, call: &str) -> bool {
-        self.calls.contains(&call) || (self.name, call) == ("EIO", "read")
+    /// The kinds of call into which a trigger may inject it. Nothing draws those beyond [`Self::calls`].
+    pub(in crate::plan) fn triggered_calls(self, model: u32) -> Vec<&'static str> {
+        let further: &[&str] = match (self.name, ModelRule::PageErrors.applies_to(model)) {
+            ("EIO", false) | ("short", true) => &["read"],
+            ("EIO", true) => &["read", "sync", "rename", "create", "open", "metadata"],
+            ("ENOSPC", true) => &["truncate", "create"],
+            ("EMFILE", true) => &["create", "open"],
+            _ => &[],
+        };
+        [self.calls, further].concat()
     }
 }
 
@@ -142,6 +153,9 @@ impl OperationAction {
                 let error = block.text("error")?.to_owned();
                 if error == InjectableError::SHORT.name {
                     lower.require(ModelRule::StorageOptions, &error, block.span_of("error"));
+                }
+                if error == InjectableError::FULL.name {
+                    lower.require(ModelRule::PageErrors, &error, block.span_of("error"));
                 }
                 Self::CallError { target, error }
             }

@@ -137,18 +137,31 @@ impl Lowerer<'_> {
             if ["read", "create"].contains(&call) {
                 self.require(ModelRule::MoreTracedCalls, call, block.span_of("syscall"));
             }
+            if ["open", "metadata", "store", "partial-write"].contains(&call) {
+                self.require(ModelRule::AllFileChanges, call, block.span_of("syscall"));
+            }
+            if trigger.after && ["store", "partial-write"].contains(&call) {
+                self.reject_keys(
+                    block,
+                    &["syscall"],
+                    &format!("can be `{call}` only in `before`"),
+                );
+            }
             if trigger.flush.is_some() && !call.ends_with("sync") && call != "write" {
                 self.reject_keys(block, &["flush"], &reason);
             }
             for fault in block.blocks("call-error") {
                 if let Some(error) = fault.text("error").and_then(InjectableError::from_name)
-                    && !error.applies_to(call)
+                    && !error.triggered_calls(self.model).contains(&call)
                 {
                     let diag = Diag::error(
                         codes::CONFLICTING_KEYS,
                         format!("`{}` {reason}", error.name),
                     );
-                    let help = format!("inject it into {}", one_of(error.calls.iter().copied()));
+                    let help = format!(
+                        "inject it into {}",
+                        one_of(error.triggered_calls(self.model))
+                    );
                     self.push(
                         diag.label(fault.span_of("error"), "not an error of this call")
                             .help(help),

@@ -95,6 +95,7 @@ impl Lowerer<'_> {
             quiet_from_ns: window.quiet_from_ns,
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
             exhaustive: self.exhaustive_kinds(block),
+            exhaustive_sync_errors: self.has_sync_errors(block),
             actions: self.action_specs(),
             variations: block.block("variations").map(|it| variations(it)),
             roles: std::mem::take(&mut self.live.roles),
@@ -181,6 +182,22 @@ impl Lowerer<'_> {
             .iter()
             .filter_map(|name| FaultKind::from_name(name))
             .collect()
+    }
+
+    fn has_sync_errors(&mut self, faults: &ScenarioBlock) -> bool {
+        const NAME: &str = "sync-error";
+        let (names, span) = (faults.texts("exhaustive"), faults.span_of("exhaustive"));
+        if names.iter().all(|name| name.value != NAME) {
+            return false;
+        }
+        if names.iter().all(|name| name.value == NAME) {
+            self.reject_keys(
+                faults,
+                &["exhaustive"],
+                "needs another fault beside `sync-error`",
+            );
+        }
+        self.require(ModelRule::PageErrors, NAME, span).is_some()
     }
 
     /// The time that the default quiet period of `quiet_ns` lacks for a verdict on recovery.

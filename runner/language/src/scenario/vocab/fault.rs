@@ -119,6 +119,10 @@ const SYSCALL: KeyDef = key(
         "unlink",
         "truncate",
         "create",
+        "open",
+        "metadata",
+        "store",
+        "partial-write",
         "read",
         "lock",
         "send",
@@ -456,9 +460,10 @@ pub static FAULTS: SectionDef = SectionDef {
         .default("true"),
         key(
             "exhaustive",
-            ValueType::Choices(&["process-kill", "power-loss", "call-error"]),
+            ValueType::Choices(&["process-kill", "power-loss", "call-error", "sync-error"]),
             "Makes a search try these faults at every call on a mounted disk, and then stop. Plain runs get \
-             none of them. See [crash tests](CRASH-TEST.md#faults).",
+             none of them. `sync-error` is `call-error` at syncs alone. See \
+             [crash tests](CRASH-TEST.md#faults).",
         ),
         key(
             "variations",

@@ -8,6 +8,7 @@ use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 
 use super::calls::one_of;
 use super::{FaultInjector, PROBE, mounted_disk};
+use crate::plan::ModelRule;
 use crate::plan::fault::{
     CrashState, FaultEffect, FaultSpec, NodeAction, OperationAction, ProcessAction,
 };
@@ -69,9 +70,45 @@ impl ExhaustiveFault {
     }
 }
 
-/// The faults before a call.
-fn faults_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
-    use ExhaustiveFault::{Error, Kill, PowerLoss};
+/// The errors that Linux could return from a call.
+fn errors_of(event: &CallEvent) -> &'static [&'static str] {
+    let traits = event.traits;
+    match event.call.kind {
+        CallKind::Write if traits.needs_space && traits.spans_pages => &["full", "short"],
+        CallKind::Write if traits.needs_space => &["full", "ENOSPC"],
+        CallKind::Read if traits.spans_pages => &["EIO", "short"],
+        CallKind::Open | CallKind::Create if traits.opens => &["EMFILE"],
+        CallKind::Rename | CallKind::Truncate | CallKind::Create if traits.needs_space => {
+            &["ENOSPC"]
+        }
+        // `sync` has no file, and cannot fail.
+        kind if kind.is_sync() && event.call.file.is_some() => &["EIO"],
+        CallKind::Write
+        | CallKind::Read
+        | CallKind::Rename
+        | CallKind::Unlink
+        | CallKind::Truncate => &["EIO"],
+        _ => &[],
+    }
+}
+
+/// The errors of model 3, which depend only on the kind of call.
+const fn errors_by_kind(kind: CallKind) -> &'static [&'static str] {
+    match kind {
+        CallKind::Write => &["ENOSPC", "short"],
+        CallKind::Rename => &["ENOSPC"],
+        CallKind::Fsync
+        | CallKind::Fdatasync
+        | CallKind::Unlink
+        | CallKind::Truncate
+        | CallKind::Read => &["EIO"],
+        _ => &[],
+    }
+}
+
+/// The crashes before a call.
+fn crashes_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
+    use ExhaustiveFault::{Kill, PowerLoss};
     let pattern = |bits, length| PowerLoss(Some(CrashState::Pattern { bits, length }));
     // Of any two pages, these usually keep each without the other.
     let random = event.call.site.wrapping_mul(0x9e37_79b9) | 1;
@@ -89,13 +126,15 @@ fn faults_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
         _ if &*event.call.program == IDLE_PROGRAM => {
             vec![Kill, cut, journal, even, odd, some, others]
         }
-        CallKind::Fsync | CallKind::Fdatasync => at_sync.chain([Error("EIO")]).collect(),
-        CallKind::Sync => at_sync.collect(),
-        CallKind::Write => vec![Kill, others, Error("ENOSPC"), Error("short")],
-        CallKind::Rename => vec![Kill, cut, journal, Error("ENOSPC")],
-        CallKind::Unlink | CallKind::Truncate => vec![Kill, cut, journal, Error("EIO")],
-        CallKind::Create => vec![Kill, cut, journal],
-        CallKind::Read => vec![Error("EIO")],
+        CallKind::Fsync | CallKind::Fdatasync | CallKind::Sync => at_sync.collect(),
+        CallKind::Write => vec![Kill, others],
+        CallKind::Rename | CallKind::Unlink | CallKind::Truncate | CallKind::Create => {
+            vec![Kill, cut, journal]
+        }
+        CallKind::Metadata => vec![Kill, journal],
+        CallKind::PartialWrite => vec![Kill],
+        // Without kills, the same state needs a power loss after Linux has written all pages.
+        CallKind::Store => vec![Kill, PowerLoss(Some(CrashState::All))],
         _ => Vec::new(),
     }
 }
@@ -105,6 +144,25 @@ impl FaultInjector<'_> {
     fn may_tear(&self, event: &CallEvent) -> bool {
         mounted_disk(self.plan, event)
             .is_some_and(|disk| !disk.has_large_sectors && disk.filesystem() != Filesystem::Btrfs)
+    }
+
+    fn faults_before(&self, event: &CallEvent) -> Vec<ExhaustiveFault> {
+        let mut faults = crashes_before(event);
+        let kills = self
+            .plan
+            .faults
+            .exhaustive
+            .contains(&ExhaustiveFault::Kill.effect().kind());
+        if kills && event.call.kind == CallKind::Store {
+            faults.truncate(1);
+        }
+        let errors = match self.plan.has(ModelRule::PageErrors) {
+            _ if &*event.call.program == IDLE_PROGRAM => &[],
+            true => errors_of(event),
+            false => errors_by_kind(event.call.kind),
+        };
+        faults.extend(errors.iter().copied().map(ExhaustiveFault::Error));
+        faults
     }
 
     pub(super) fn exhaustive_faults(&self, at: u64, event: &CallEvent) -> Vec<ExhaustiveFault> {
@@ -121,7 +179,7 @@ impl FaultInjector<'_> {
             {
                 vec![ExhaustiveFault::PowerLoss(None)]
             }
-            CallPhase::Before => faults_before(event),
+            CallPhase::Before => self.faults_before(event),
             // This is the file system's own commit record. Without it, the disk is as after the first flush.
             CallPhase::Flush(2..) if event.unflushed_pages == 1 => vec![ExhaustiveFault::Flush(0)],
             CallPhase::Flush(_) => {
@@ -135,10 +193,11 @@ impl FaultInjector<'_> {
             }
             CallPhase::After => Vec::new(),
         };
-        faults.retain(|fault| {
-            let is_second_error =
-                matches!(fault, ExhaustiveFault::Error(_)) && self.stage.error.is_some();
-            !is_second_error && self.plan.faults.exhaustive.contains(&fault.effect().kind())
+        let fails_syncs = self.plan.faults.exhaustive_sync_errors && event.call.kind.is_sync();
+        faults.retain(|fault| match fault {
+            ExhaustiveFault::Error(_) if self.stage.error.is_some() => false,
+            ExhaustiveFault::Error(_) if fails_syncs => true,
+            _ => self.plan.faults.exhaustive.contains(&fault.effect().kind()),
         });
         faults
     }

@@ -22,6 +22,20 @@ use crate::scenario::vocab::{
 
 pub(crate) const PROBE: &str = "call site";
 const MS: u64 = 1_000_000;
+/// The kinds of call at which an exhaustive search has faults.
+const FILE_CALLS: [&str; 11] = [
+    "sync",
+    "write",
+    "rename",
+    "unlink",
+    "truncate",
+    "create",
+    "read",
+    "open",
+    "metadata",
+    "store",
+    "partial-write",
+];
 /// A busy scheduler delays a thread this long, so it needs no permit.
 const FREE_HOLD_NS: u64 = 32 * MS;
 const MAX_HOLD_REPEATS: u32 = 15;
@@ -86,6 +100,10 @@ impl<'p> FaultInjector<'p> {
         if let Some(probe) = self.random.tape.probe() {
             let mut trap = CallTrap::default();
             (trap.site, trap.phase) = (Some(probe.site), probe.phase);
+            if self.index.is_exhaustive() {
+                // A site alone does not select the kinds that are costly to trace.
+                trap.kinds.extend(FILE_CALLS.map(str::to_owned));
+            }
             let trap = if probe.is_edge {
                 CallTrap::at_edge(probe.site)
             } else {

@@ -24,7 +24,9 @@ fn call_error(fault: &InjectedFault) -> Option<&str> {
 pub(in crate::run) fn class_for_checkers(fault: &InjectedFault) -> &str {
     match fault.name.as_str() {
         "disk-slow" => "disk-slow",
-        "call-error" if matches!(call_error(fault), Some("EIO" | "ENOSPC" | "short")) => "disk",
+        "call-error" if matches!(call_error(fault), Some("EIO" | "ENOSPC" | "short" | "full")) => {
+            "disk"
+        }
         "file-corrupt" | "file-truncate" => "disk",
         _ => &fault.class,
     }

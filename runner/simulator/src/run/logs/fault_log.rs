@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_vmm::trace::CallKind;
+
 use crate::outcome::event::{FaultStage, InjectedFault};
 use crate::property::CheckResult;
 use crate::run::failure::{ObservedFailure, ProbedSite};
@@ -21,8 +23,8 @@ pub(crate) struct FaultLog {
     pub(crate) strength: u64,
 }
 
-/// Ranks faults by how rare they are: a kill, a plain power loss, lost pages, a torn page and an error. Any
-/// two faults are stronger than one.
+/// Ranks faults by how rare they are: a kill, a plain power loss, a full disk, lost pages, a torn page, an
+/// error, and a read that fails once. Any two faults are stronger than one.
 fn strength(fault: &InjectedFault) -> u64 {
     let detail = |key: &str| {
         fault
@@ -32,13 +34,18 @@ fn strength(fault: &InjectedFault) -> u64 {
             .and_then(|value| value.as_str())
     };
     let is_partial = |key| detail(key).is_some_and(|pages| pages != "none");
+    let call = FaultCall::of(fault)
+        .map(|call| call.syscall)
+        .unwrap_or_default();
     10 + match &*fault.name {
-        "power-loss" if detail("torn").is_some() || detail("keep") == Some("holes") => 6,
-        "power-loss" if is_partial("write-back") => 5,
-        "power-loss" if is_partial("keep") => 4,
+        "power-loss" if detail("torn").is_some() || detail("keep") == Some("holes") => 7,
+        "power-loss" if is_partial("write-back") => 6,
+        "power-loss" if is_partial("keep") => 5,
         "power-loss" => 2 + u64::from(detail("write-back").is_some()),
-        "call-error" => 7,
-        _ => 0,
+        "call-error" if call == CallKind::Read.name() => 9,
+        "call-error" if matches!(detail("error"), Some("full" | "short" | "ENOSPC")) => 4,
+        "call-error" => 8,
+        _ => u64::from(call == CallKind::PartialWrite.name()),
     }
 }
 

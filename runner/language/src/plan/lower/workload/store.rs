@@ -65,6 +65,11 @@ pub(in crate::plan::lower) fn has_client_workload(body: &ScenarioBlock) -> bool 
         .any(|workload| !drives_store(workload))
 }
 
+fn writable_mounts(node: &NodeSpec) -> impl Iterator<Item = &str> {
+    let writable = node.disks.iter().filter(|disk| !disk.read_only);
+    writable.flat_map(|disk| disk.mount.as_deref())
+}
+
 /// Each write to it is durable at once.
 fn driver_disk() -> DiskSpec {
     DiskSpec {
@@ -131,6 +136,12 @@ impl Lowerer<'_> {
         });
         for key in ["setup", "run", "check", "chroot"] {
             settings[key] = block.text(key).map_or(Value::Null, Value::from);
+        }
+        let others = Vec::from_iter(writable_mounts(&nodes[index]).filter(|mount| {
+            *mount != ROOT && !std::path::Path::new(&directory).starts_with(mount)
+        }));
+        if self.has(ModelRule::StoreDirectories) && !others.is_empty() {
+            settings["other_directories"] = json!(others);
         }
         for word in ["chaosrun-guest", "store", &settings.to_string()] {
             set_text(&mut guest, "command", word);
@@ -202,11 +213,7 @@ impl Lowerer<'_> {
 
     /// A store outside the mounted disks would lose everything at each restart.
     fn store_directory(&mut self, block: &ScenarioBlock, node: &NodeSpec) -> Option<String> {
-        let mut mounts = node
-            .disks
-            .iter()
-            .filter(|disk| !disk.read_only)
-            .flat_map(|disk| disk.mount.as_deref());
+        let mut mounts = writable_mounts(node);
         let directory = match block.text("directory") {
             Some(path) => mounts
                 .any(|mount| std::path::Path::new(path).starts_with(mount))

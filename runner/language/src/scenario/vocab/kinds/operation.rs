@@ -62,9 +62,10 @@ fault!(
                 "ENOBUFS",
                 "ECONNREFUSED",
                 "EMFILE",
-                "short"
+                "short", "full"
             ]),
-            "The error that the call returns, or `short` for a write of half of its data."
+            "The error that the call returns. `short` transfers about half of the data, and `full` fills the \
+             file's disk for a second."
         )
         .required()],
         COMMON

@@ -23,8 +23,10 @@ pub(in crate::run::injector) enum OperationFault {
     Hold,
     /// Fails the trapped call with this error number.
     Fail(u16),
-    /// Lets the trapped write transfer half of its data.
+    /// Lets the trapped call transfer about half of its data.
     Shorten,
+    /// Makes the disk of the trapped call's file full.
+    FillDisk,
     Connection(ConnectionFault),
     DamageFile {
         node: usize,
@@ -77,6 +79,7 @@ impl FaultResolver<'_> {
             OperationAction::CallError { target, error } => {
                 let effect = match InjectableError::from_name(error)? {
                     InjectableError::SHORT => OperationFault::Shorten,
+                    InjectableError::FULL => OperationFault::FillDisk,
                     error => OperationFault::Fail(error.number),
                 };
                 (
@@ -221,6 +224,10 @@ impl FaultInjector<'_> {
             }
             OperationFault::Shorten => {
                 self.calls.fate.is_short = true;
+                None
+            }
+            OperationFault::FillDisk => {
+                self.calls.fate.fills_disk = true;
                 None
             }
             OperationFault::Connection(fault) => {

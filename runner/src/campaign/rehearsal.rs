@@ -1,0 +1,79 @@
+//! The run before a crash test's search. It finds the files that a reboot would clear on the simulated
+//! machine, for whose loss the program would be blamed.
+
+use std::collections::BTreeSet;
+
+use chaosrun_protocol::store::StoreCanary;
+
+use super::canaries::with_store_canary;
+use super::sweep::Sweep;
+use super::variations::account_in;
+use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+use crate::outcome::text::line;
+use crate::plan::ModelRule;
+use crate::plan::property::PropertyCheck;
+use crate::scenario::vocab::{FaultKind, NodeKind};
+
+/// Why a crash test that has changed these files cannot pass, as a message with its help.
+pub(super) fn files_in_memory(files: &BTreeSet<String>) -> Option<(String, &'static str)> {
+    Some((
+        format!(
+            "the programs change `{}`, which is on no disk of the test",
+            line(files.first()?, 200)
+        ),
+        "keep the file in a directory with a disk, such as the working directory; `crash-test --disk` adds one",
+    ))
+}
+
+impl Sweep<'_> {
+    /// Returns an inconclusive report if a search of this crash test would be misleading.
+    pub(super) fn failed_rehearsal(&self) -> Option<RunReport> {
+        let mut plan = self.selected.plan().clone();
+        if plan.faults.exhaustive.is_empty()
+            || !plan.ends_with_workload()
+            || !plan.has(ModelRule::StoreDirectories)
+        {
+            return None;
+        }
+        if plan
+            .faults
+            .exhaustive
+            .contains(&FaultKind::Node(NodeKind::PowerLoss))
+        {
+            plan = with_store_canary(&plan, StoreCanary::Reboot);
+        }
+        let store = plan
+            .properties
+            .iter()
+            .find(|it| matches!(it.check, PropertyCheck::Store { .. }))?;
+        let run = || {
+            self.run_aside(self.images, &[(&plan, self.seeds[0])], |outcome| {
+                (account_in(&outcome.events), outcome.judgements)
+            })
+        };
+        // The search reports any other problem.
+        let (account, results) = self
+            .campaign
+            .waiting_for("running without faults", run)
+            .pop()?
+            .ok()?;
+        let gave_up = results
+            .into_iter()
+            .find(|it| it.name == store.name && it.verdict == Verdict::Inconclusive);
+        let (message, help) = files_in_memory(&account.files_in_memory).or_else(|| {
+            Some((
+                gave_up?.reason,
+                "no fault was tried; keep what the check needs in the working directory",
+            ))
+        })?;
+        let mut report = self.empty_report(self.seeds[0]);
+        report.exercised = account;
+        report.errors.push(ToolError {
+            cause: ErrorCause::Interrupted,
+            code: "chaosrun::explore::unjudged".to_owned(),
+            message,
+            help: Some(help.to_owned()),
+        });
+        Some(report.finish())
+    }
+}
