@@ -413,14 +413,13 @@ impl SyscallTracer {
 
     /// The addresses of the stores that are observed or trapped. A probe may want `all` of them.
     pub fn guarded_ranges(&self, all: bool) -> Vec<Range<u64>> {
-        let is_trapped = || {
-            self.traps
-                .values()
-                .any(|it| it.selects(CallKind::Store, CallPhase::Before))
-        };
-        match all || self.observes_all() && self.stores.may_observe() || is_trapped() {
-            true => self.tasks.mapped_ranges(),
-            false => Vec::new(),
+        let is_for_stores = |trap: &CallTrap| trap.selects(CallKind::Store, CallPhase::Before);
+        if all || self.traps.values().any(is_for_stores) {
+            self.tasks.mapped_ranges()
+        } else if self.observes_all() && self.stores.may_observe() {
+            self.stores.observed_ranges(self.tasks.mapped_ranges())
+        } else {
+            Vec::new()
         }
     }
 
@@ -437,7 +436,7 @@ impl SyscallTracer {
             ThreadView(user),
             self.observes_all() && self.stores.may_observe(),
         );
-        self.stores.on_store(vcpu);
+        self.stores.on_store(vcpu, address);
         let is_writable = thread.space().translate(user.memory, address, true).is_ok();
         if is_writable && let Some((call, _)) = self.tasks.describe_store(thread, address) {
             self.report(
