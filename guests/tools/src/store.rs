@@ -113,7 +113,7 @@ impl StoreDriver<'_> {
     fn strike_canary(&mut self) {
         if let Some(Err(error)) = self
             .canary
-            .take_if(|it| *it != StoreCanary::Reboot)
+            .take_if(|it| StoreCanary::ALL.contains(it))
             .map(|it| canary::strike(it, &self.directories))
         {
             self.give_up(&format!("cannot change the store's files: {error}"));
@@ -212,6 +212,9 @@ pub fn drive(settings: &Value) -> ! {
     if is_first {
         driver.canary = canary::prepare(&driver.directories)
             .unwrap_or_else(|error| driver.give_up(&format!("cannot copy the store: {error}")));
+    }
+    if driver.canary == Some(StoreCanary::UntestedFiles) {
+        driver.temporary = TemporaryFiles::list();
     }
     match (setup, &disk) {
         (Err(problem), _) => driver.fail(problem),

@@ -28,20 +28,22 @@ pub(super) fn files_in_memory(files: &BTreeSet<String>) -> Option<(String, &'sta
 impl Sweep<'_> {
     /// Returns an inconclusive report if a search of this crash test would be misleading.
     pub(super) fn failed_rehearsal(&self) -> Option<RunReport> {
-        let mut plan = self.selected.plan().clone();
+        let plan = self.selected.plan();
         if plan.faults.exhaustive.is_empty()
             || !plan.ends_with_workload()
             || !plan.has(ModelRule::StoreDirectories)
         {
             return None;
         }
-        if plan
+        let canary = match plan
             .faults
             .exhaustive
             .contains(&FaultKind::Node(NodeKind::PowerLoss))
         {
-            plan = with_store_canary(&plan, StoreCanary::Reboot);
-        }
+            true => StoreCanary::Reboot,
+            false => StoreCanary::UntestedFiles,
+        };
+        let plan = with_store_canary(plan, canary);
         let store = plan
             .properties
             .iter()

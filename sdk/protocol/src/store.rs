@@ -74,6 +74,9 @@ pub enum StoreCanary {
     /// They stay, but the temporary files of the commands are removed as by a reboot. The check must not need
     /// them, so this is not among [`Self::ALL`].
     Reboot,
+    /// Like [`Self::Reboot`], but only the temporary files that have changed since the setup are removed. No
+    /// fault was tried at their changes.
+    UntestedFiles,
 }
 
 impl StoreCanary {
@@ -99,7 +102,7 @@ impl StoreCanary {
     pub fn from_number(number: u64) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .chain([Self::Reboot])
+            .chain([Self::Reboot, Self::UntestedFiles])
             .find(|canary| canary.number() == number)
     }
 }

@@ -47,7 +47,7 @@ pub fn strike(canary: StoreCanary, directories: &StoreDirectories<'_>) -> io::Re
             fs::read_dir(directories.own)?.try_for_each(|entry| remove(&entry?.path()))
         }
         StoreCanary::Truncation => files.try_for_each(|file| File::create(file).map(drop)),
-        StoreCanary::Reboot => Ok(()),
+        StoreCanary::Reboot | StoreCanary::UntestedFiles => Ok(()),
     }
 }
 

@@ -54,14 +54,14 @@ fn check(driver: &StoreDriver<'_>, disk: &DriverDisk) -> Result<(), StoreProblem
     execute(driver, "check", [stream(driver, printed), Stdio::piped()])
 }
 
-/// Gives up if the check fails without the commands' temporary files.
-fn check_as_after_reboot(driver: &StoreDriver<'_>, disk: &DriverDisk) {
+/// Gives up if the check fails without the commands' temporary files. `why` says what is wrong with those.
+fn check_without_temporary_files(driver: &StoreDriver<'_>, disk: &DriverDisk, why: &str) {
     let mut removed = driver.temporary.remove_newer();
     if !removed.is_empty() && check(driver, disk).is_err() {
         removed.truncate(MAX_NAMED);
         let names = Vec::from_iter(removed.iter().map(|path| format!("`{}`", path.display())));
         driver.give_up(&format!(
-            "the check fails without {}, which a reboot clears",
+            "the check fails without {}, {why}",
             names.join(" or ")
         ));
     }
@@ -88,8 +88,14 @@ pub fn drive(driver: &mut StoreDriver<'_>, disk: &DriverDisk, is_first: bool) {
             }
         }
     }
-    if driver.canary == Some(StoreCanary::Reboot) {
-        check_as_after_reboot(driver, disk);
+    match driver.canary {
+        Some(StoreCanary::Reboot) => {
+            check_without_temporary_files(driver, disk, "which a reboot clears")
+        }
+        Some(StoreCanary::UntestedFiles) => {
+            check_without_temporary_files(driver, disk, "which is on no disk of the test")
+        }
+        _ => {}
     }
     driver.report_verified();
     if !is_first {

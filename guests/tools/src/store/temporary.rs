@@ -1,8 +1,9 @@
 //! The files that a reboot clears. A check that needs one would blame the program for every power loss.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use super::node;
 
@@ -10,8 +11,9 @@ const DIRECTORIES: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 /// Init and the driver keep their own files there.
 const OWN_PREFIXES: [&str; 2] = ["/tmp/chaosrun-", "/run/chaosrun/"];
 
+/// Each regular file has the time of its last change.
 #[derive(Default)]
-pub struct TemporaryFiles(BTreeSet<PathBuf>);
+pub struct TemporaryFiles(BTreeMap<PathBuf, Option<SystemTime>>);
 
 impl TemporaryFiles {
     pub fn list() -> Self {
@@ -23,16 +25,18 @@ impl TemporaryFiles {
         let all = DIRECTORIES
             .iter()
             .flat_map(|it| node::entries(Path::new(it)));
-        Self(
-            all.map(|(path, _)| path)
-                .filter(|file| !is_own(file))
-                .collect(),
-        )
+        let files = all.filter(|(path, _)| !is_own(path)).map(|(path, kind)| {
+            let modified = kind.is_file().then(|| path.metadata()?.modified());
+            (path, modified.and_then(Result::ok))
+        });
+        Self(files.collect())
     }
 
-    /// Removes the files and directories that have appeared since this list, and returns them.
+    /// Removes the files and directories that have appeared or changed since this list, and returns them.
     pub fn remove_newer(&self) -> Vec<PathBuf> {
-        let newer = Vec::from_iter(Self::list().0.difference(&self.0).cloned());
+        let mut files = Self::list().0;
+        files.retain(|path, modified| self.0.get(path) != Some(modified));
+        let newer = Vec::from_iter(files.into_keys());
         for path in newer.iter().rev() {
             _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
         }

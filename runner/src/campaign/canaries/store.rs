@@ -29,7 +29,7 @@ fn try_one(runner: &SideRunner<'_>, canary: StoreCanary) -> CanaryResult {
     let (name, harm, advice) = match canary {
         StoreCanary::Rollback => ("the files lose all changes", "lost data", COMPARE),
         StoreCanary::Damage => ("the files are overwritten", "damage", READ_FILES),
-        StoreCanary::Removal | StoreCanary::Reboot => {
+        StoreCanary::Removal | StoreCanary::Reboot | StoreCanary::UntestedFiles => {
             ("the files are removed", "missing files", READ_FILES)
         }
         StoreCanary::Truncation => ("the files are emptied", "empty files", READ_FILES),
