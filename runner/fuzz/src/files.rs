@@ -29,6 +29,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     HISTORY,
     SDK_LINES,
     STORE,
+    SHELL_WORDS,
     TEST_RESULTS,
     REQUESTS,
     IMAGE_LAYERS,
@@ -124,6 +125,15 @@ pub const STORE: FuzzTarget = FuzzTarget {
     seeds: store::store_seeds,
     max_len: 4096,
     test_runs: 200,
+};
+
+/// The commands of a crash test, split into words.
+pub const SHELL_WORDS: FuzzTarget = FuzzTarget {
+    name: "shell_words",
+    run: |input| chaosrun::debug::fuzz::split_command(&String::from_utf8_lossy(input)),
+    seeds: || vec![br#"'./a b' x; ./a\ b && sh -c "cat c" ; . "$(dirname "$0")/l b""#.to_vec()],
+    max_len: 512,
+    test_runs: 2000,
 };
 
 /// The layers of a container image, through to a root file system.

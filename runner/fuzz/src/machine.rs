@@ -1,5 +1,6 @@
 //! Targets for the VMM and the CPU.
 
+pub mod btf;
 mod cluster;
 pub mod cpu;
 pub mod device_registers;
@@ -19,6 +20,7 @@ use crate::FuzzTarget;
 
 /// All targets of this module.
 pub const TARGETS: &[FuzzTarget] = &[
+    btf::TARGET,
     cpu::TARGET,
     device_registers::TARGET,
     dlog::TARGET,

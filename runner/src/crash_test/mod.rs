@@ -9,7 +9,7 @@ mod root;
 mod runtimes;
 mod scenario;
 mod versions;
-mod words;
+pub(crate) mod words;
 
 use crate::input_dir::{INPUT_PREFIX, PROGRAMS, input_name};
 

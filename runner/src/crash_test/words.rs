@@ -4,7 +4,7 @@
 pub(super) const SEPARATORS: &str = " \t\r\n;|&()<>`'\"=";
 
 /// A word with the text that leads up to it.
-pub(super) struct ShellWord<'a> {
+pub(crate) struct ShellWord<'a> {
     /// The separators before it.
     pub gap: &'a str,
     /// As it is written.
@@ -33,7 +33,7 @@ pub(super) fn precedes_class_path(word: &str) -> bool {
 
 /// Splits a command, also inside quotes, which may hold another command. Quoted text with spaces is one word
 /// if it `is_file`. The last word may be empty.
-pub(super) fn split(command: &str, is_file: impl Fn(&str) -> bool) -> Vec<ShellWord<'_>> {
+pub(crate) fn split(command: &str, is_file: impl Fn(&str) -> bool) -> Vec<ShellWord<'_>> {
     let is_separator = |letter: char| SEPARATORS.contains(letter);
     let (mut words, mut rest, mut previous, mut quote) = (Vec::new(), command, "", None);
     while !rest.is_empty() {
@@ -68,7 +68,7 @@ pub(super) fn split(command: &str, is_file: impl Fn(&str) -> bool) -> Vec<ShellW
 
 /// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of
 /// `sh -c`, it is quoted for both shells.
-pub(super) fn quoted(path: &str, before: &str) -> String {
+pub(crate) fn quoted(path: &str, before: &str) -> String {
     let is_closed_by = |quote: &&str| shlex::split(&format!("{before}{quote}")).is_some();
     let open = ["", "'", "\""]
         .into_iter()

@@ -5,6 +5,7 @@ use std::io::{self, Cursor, Read, Write};
 use std::rc::Rc;
 
 use super::session::{DebugSession, GdbStream};
+use crate::crash_test::words;
 
 /// The peer hangs up after it has received this much.
 const MAX_REPLY_BYTES: usize = 64 << 10;
@@ -63,4 +64,15 @@ pub fn serve_script(session: &mut DebugSession<'_>, node: &str, script: Vec<u8>)
     // The end of the script breaks the connection.
     let _ = session.serve_gdb_on(node, true, Some(0), Box::new(gdb));
     replies.take()
+}
+
+/// Splits a command as a crash test does, and panics if that loses any text.
+pub fn split_command(command: &str) {
+    let mut joined = String::new();
+    for word in words::split(command, |text| text.len().is_multiple_of(2)) {
+        joined += word.gap;
+        words::quoted("/a b", &joined);
+        joined += word.text;
+    }
+    assert_eq!(joined, command);
 }
