@@ -91,6 +91,8 @@ pub struct CampaignOptions {
     pub(crate) exports: ExportedFiles,
     /// Whether opening a recording fetches busybox for nodes that may lack a shell.
     pub(crate) needs_shell: bool,
+    /// Whether a bug report's script is tried in a guest, which needs further programs.
+    pub(crate) tries_scripts: bool,
 }
 
 impl Default for CampaignOptions {
@@ -108,6 +110,7 @@ impl Default for CampaignOptions {
             sandbox: false,
             exports: Vec::new(),
             needs_shell: false,
+            tries_scripts: false,
         }
     }
 }

@@ -11,11 +11,13 @@ use super::monitor::ReplayInterrupter;
 use super::recording::{OpenRecording, run_label};
 use crate::artifact::packages;
 use crate::campaign::report::{ReportContext, build_report};
+use crate::debug::native::TrialTools;
 use crate::debug::session::DebugSession;
 use crate::debug::triage::{self, BugReport};
 use crate::explore::minimize::claims_minimality;
 use crate::outcome::model::HostTiming;
-use crate::plan::model::GuestSource;
+use crate::plan::model::{GuestSource, NodeSpec};
+use crate::plan::workload::DRIVER_DISK;
 use crate::plan::{Plan, PlanOrigins};
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, ClusterError, HostResources};
@@ -45,6 +47,25 @@ pub(super) fn replay_failed(source: RunError) -> CampaignError {
 }
 
 impl Campaign {
+    /// The programs with which a native script is tried, if the command writes one for this plan.
+    pub(super) fn trial_tools_for(&self, plan: &Plan) -> Option<TrialTools> {
+        let is_store = |node: &&NodeSpec| node.disks.iter().any(|disk| disk.name == DRIVER_DISK);
+        let node = plan
+            .nodes
+            .iter()
+            .find(is_store)
+            .filter(|_| self.options().tries_scripts)?;
+        let tools = self
+            .store()
+            .map_err(Into::into)
+            .and_then(|store| TrialTools::fetch(&store, node));
+        tools
+            .inspect_err(|why| {
+                self.note(&format!("cannot get the programs to try a script: {why}"))
+            })
+            .ok()
+    }
+
     /// Debian's static busybox, if the command may need it. Nodes made of packages have their own.
     pub(super) fn busybox_for(&self, plan: &Plan) -> Option<Vec<u8>> {
         let has_shells = plan
@@ -167,7 +188,12 @@ impl OpenRecording {
             .map(|(name, about)| (self.command(name, &[]), (*about).to_owned()))
             .collect();
         Ok(Some(BugReport {
-            context: triage::describe(&self.recording, &property, &mut session),
+            context: triage::describe(
+                &self.recording,
+                &property,
+                &mut session,
+                self.trial_tools.as_ref(),
+            ),
             report,
             session,
             property,

@@ -22,6 +22,7 @@ use super::inputs::RecordedInputs;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
 use crate::artifact::node_image::GuestSymbols;
+use crate::debug::native::TrialTools;
 use crate::executor::ClusterSpec;
 use crate::executor::run_batch;
 use crate::executor::{RunRange, RunTask, TaskError};
@@ -98,6 +99,7 @@ pub struct OpenRecording {
     pub(crate) inputs: RecordedInputs,
     pub(crate) boots: BootCache,
     pub(super) busybox: Option<Vec<u8>>,
+    pub(super) trial_tools: Option<TrialTools>,
     /// The scenario of `whatif --scenario`, if it was built before the sandbox was entered.
     pub(super) edited: Option<EditedScenario>,
     /// Warnings about scenario files that differ from the recorded ones.
@@ -136,9 +138,10 @@ impl Campaign {
         edited: Option<&Path>,
     ) -> Result<OpenRecording, CampaignError> {
         tracing::debug!(?path, "opening recording");
-        let mut busybox = None;
+        let (mut busybox, mut trial_tools) = (None, None);
         let mut prepare = |plan: &Plan| -> Result<_, CampaignError> {
             busybox = self.busybox_for(plan);
+            trial_tools = self.trial_tools_for(plan);
             let edited = edited
                 .map(|file| EditedScenario::build(self, plan, file))
                 .transpose()?;
@@ -172,6 +175,7 @@ impl Campaign {
         };
         Ok(OpenRecording {
             busybox,
+            trial_tools,
             inputs,
             edited,
             edits,

@@ -45,6 +45,15 @@ impl RecordingArgs {
         .open_recording(&self.recording)?)
     }
 
+    /// Like [`Self::open`], for a bug report.
+    pub fn open_for_triage(&self, tries_scripts: bool) -> Result<OpenRecording, Failure> {
+        let options = CampaignOptions {
+            tries_scripts,
+            ..self.options()
+        };
+        Ok(super::campaign::create(options).open_recording(&self.recording)?)
+    }
+
     /// Opens the recording and restores its boot images.
     pub fn open(&self) -> Result<OpenRecording, Failure> {
         self.open_with_shell(false)

@@ -43,6 +43,8 @@ enum TriageFormat {
     Json,
     /// A self-contained page with the run's timeline.
     Html,
+    /// A shell script that reproduces the failure of a crash test without chaosrun.
+    Script,
 }
 
 /// The HTML page cannot be written.
@@ -57,7 +59,9 @@ impl TriageArgs {
         let sources = self
             .sources
             .map(|directory| GuestSourceReader::default().read_directory(&directory));
-        let opened = self.recorded.open()?;
+        let opened = self
+            .recorded
+            .open_for_triage(!matches!(self.format, TriageFormat::Html))?;
         let Some(report) = opened.triage(self.property.as_deref())? else {
             say("chaosrun: no matching property failed in this recording");
             return Ok(Exit::NothingSelected);
@@ -70,6 +74,16 @@ impl TriageArgs {
         match format {
             TriageFormat::Markdown => print(&report.into_markdown()),
             TriageFormat::Json => print(&report.into_json()),
+            TriageFormat::Script => {
+                let Some(script) = report.script() else {
+                    say(
+                        "chaosrun: there is a script only for a crash test that fails after a fault",
+                    );
+                    return Ok(Exit::NothingSelected);
+                };
+                print(&script.text);
+                say(&format!("chaosrun: {}", script.summary()));
+            }
             TriageFormat::Html => {
                 let written =
                     report.write_html(&sources.unwrap_or_default(), std::io::stdout().lock());

@@ -9,6 +9,7 @@ pub(crate) mod dlog_diff;
 pub mod faults;
 #[doc(hidden)]
 pub mod fuzz;
+pub(crate) mod native;
 pub mod root_cause;
 pub mod session;
 pub mod triage;

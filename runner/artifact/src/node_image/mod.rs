@@ -68,6 +68,8 @@ use content::VerifiedContents;
 use start::LaunchSpec;
 
 pub use image::{DiskContent, DiskImage, NodeImage};
+#[doc(hidden)]
+pub use modules::kernel_module;
 pub use parts::ImageParts;
 pub use symbols::GuestSymbols;
 

@@ -8,11 +8,13 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::model::KernelSpec;
 use object::LittleEndian;
 use object::elf::FileHeader64;
 use object::read::elf::{FileHeader, SectionHeader};
 
 use crate::error::ArtifactError;
+use crate::store::ArtifactStore;
 
 /// The largest module that is read, in bytes after decompression.
 const SIZE_LIMIT: u64 = 64 << 20;
@@ -136,6 +138,16 @@ impl ModuleIndex {
             "not a 64-bit ELF file with a .modinfo section",
         ))
     }
+}
+
+/// The ELF file of one module of a cached kernel, without its dependencies.
+#[doc(hidden)]
+#[must_use]
+pub fn kernel_module(store: &ArtifactStore, kernel: &KernelSpec, name: &str) -> Option<Vec<u8>> {
+    let tree = store
+        .cached_kernel(&kernel.artifact(), kernel.image.hash())?
+        .modules?;
+    Some(ModuleIndex::open(&tree).ok()?.load(name).ok()?.content)
 }
 
 /// An entry on the stack of the depth-first search.

@@ -19,6 +19,8 @@ pub use crate::compat::report_triage::*;
 const CAUSE_LABELS: [&str; 2] = ["cause", "file operations"];
 
 const MAX_PARAGRAPH_CHARS: usize = 2_000;
+/// GitHub takes 65,536 characters for a whole issue.
+const MAX_SCRIPT_BYTES: usize = 40_000;
 
 /// Escapes a line, and keeps what it has in backticks as code.
 fn with_code(line: &str) -> String {
@@ -49,6 +51,44 @@ pub struct TriageContext {
     pub versions: Vec<String>,
     /// The commands that built or fetched other programs.
     pub builds: Vec<String>,
+    /// For a crash test, a reproducer that needs no chaosrun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub script: Option<TriageScript>,
+}
+
+/// A shell script that reproduces a failure on an ordinary Linux machine.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct TriageScript {
+    /// The whole script.
+    pub text: String,
+    /// How it brings about the failure, such as `kills the programs`.
+    pub method: String,
+    /// Whether it has shown the failure in a guest. `None` if it was not tried.
+    pub has_worked: Option<bool>,
+}
+
+impl TriageScript {
+    /// Creates a script with the result of its trial.
+    #[must_use]
+    pub const fn new(text: String, method: String, has_worked: Option<bool>) -> Self {
+        Self {
+            text,
+            method,
+            has_worked,
+        }
+    }
+
+    /// What it does, and whether that has worked.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let result = match self.has_worked {
+            Some(true) => "In a trial on a simulated machine, it showed the failure.",
+            Some(false) => "In a trial on a simulated machine, it did not show the failure.",
+            None => "It has not been tried.",
+        };
+        format!("The script {}. {result}", self.method)
+    }
 }
 
 /// One step toward a failure.
@@ -138,7 +178,7 @@ impl<'a> TriageReport<'a> {
             None => write!(out, "## Expected\n\nThe property {name} holds.\n\n"),
         };
         out += &self.observed();
-        out += &self.steps(&context.steps);
+        out += &self.steps(context);
         let mut cause = self
             .finding
             .evidence
@@ -152,8 +192,9 @@ impl<'a> TriageReport<'a> {
             let _ = write!(out, "## Cause\n\n{}", String::from_iter(blocks));
         }
         out += &self.versions(context);
-        out += &self.reproduction();
-        out + &self.details()
+        out += &self.reproduction(context.script.as_ref());
+        // A crash test's events are those of its driver.
+        out + &self.details(context.script.is_none())
     }
 
     /// The last words of a check whose summary has only its exit status.
@@ -224,12 +265,16 @@ impl<'a> TriageReport<'a> {
         out
     }
 
-    fn steps(&self, steps: &[TriageStep]) -> String {
-        let faults = &self.finding.faults;
-        let lines = faults
-            .steps
-            .iter()
-            .map(|step| format!("{}\n", super::schedule::step_lines(step).trim_start()));
+    fn steps(&self, context: &TriageContext) -> String {
+        let (faults, steps) = (&self.finding.faults, &context.steps);
+        // The scenario language means nothing to the reader, who finds the details in the script.
+        let lines = faults.steps.iter().map(|step| {
+            let mut step = step.clone();
+            if context.script.is_some() && !step.description.is_empty() {
+                step.fault = std::mem::take(&mut step.description);
+            }
+            format!("{}\n", super::schedule::step_lines(&step).trim_start())
+        });
         let text = match faults.steps.len() {
             0 => "Inject no fault.",
             1 => "Inject this fault.",
@@ -275,23 +320,46 @@ impl<'a> TriageReport<'a> {
         }
     }
 
-    fn reproduction(&self) -> String {
-        let Some(((command, _), _)) = self.commands.split_first() else {
-            return String::new();
-        };
-        format!(
-            "## To reproduce\n\nThe recording has the programs and their inputs. chaosrun replays it on \
-             simulated machines, with the same result each time:\n\n{}",
-            fenced("sh", command)
-        )
+    fn reproduction(&self, script: Option<&TriageScript>) -> String {
+        let mut out = String::new();
+        if let Some(script) = script {
+            _ = write!(out, "{}\n\n", with_code(&script.summary()));
+            out += &match script.text.len() <= MAX_SCRIPT_BYTES {
+                true => format!(
+                    "<details><summary>reproduce.sh</summary>\n\n{}</details>\n\n",
+                    fenced("sh", script.text.trim_end())
+                ),
+                false => {
+                    "It is too long for this page; `chaosrun triage --format script` writes it.\n\n"
+                        .to_owned()
+                }
+            };
+        }
+        if let Some((command, _)) = self.commands.first() {
+            _ = write!(
+                out,
+                "The recording has the programs and their inputs. chaosrun replays it on simulated machines, \
+                 with the same result each time:\n\n{}",
+                fenced("sh", command)
+            );
+        }
+        if out.is_empty() {
+            out
+        } else {
+            format!("## To reproduce\n\n{out}")
+        }
     }
 
     /// What few readers need, folded away.
-    fn details(&self) -> String {
+    fn details(&self, has_events: bool) -> String {
         let (run, finding) = (self.run, self.finding);
-        let mut out =
-            "<details><summary>Events, further commands and hashes</summary>\n\n".to_owned();
-        if !finding.nearest_events.is_empty() {
+        let first = if has_events {
+            "Events, further"
+        } else {
+            "Further"
+        };
+        let mut out = format!("<details><summary>{first} commands and hashes</summary>\n\n");
+        if has_events && !finding.nearest_events.is_empty() {
             let events = Vec::from_iter(&finding.nearest_events);
             out += &fenced(
                 "text",

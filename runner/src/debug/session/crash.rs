@@ -204,7 +204,7 @@ fn read_survivors(
 
 impl DebugSession<'_> {
     /// The last kill, power loss or failed call before the failure on a node with a disk, and its time.
-    fn last_storage_fault(&self) -> Option<(u64, usize, InjectedFault)> {
+    pub(super) fn last_storage_fault(&self) -> Option<(u64, usize, InjectedFault)> {
         let failure_ns = self.failure_ns().unwrap_or(u64::MAX);
         self.outcome
             .events

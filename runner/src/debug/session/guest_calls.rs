@@ -95,6 +95,10 @@ impl MachineProbe for CallInjector {
             }
         } else if self.thread == Some(thread.identity.thread) {
             if thread.is_call {
+                // The new program's calls are its own.
+                if self.is_executing && matches!(self.request, Some((Sysno::execve, _))) {
+                    return;
+                }
                 (self.cr3, self.return_address) = (thread.cr3, Some(thread.rip));
                 self.is_executing = self.request.is_some();
                 let (number, arguments) =
@@ -174,7 +178,7 @@ impl<'w> GuestCaller<'w> {
             drop(self.world.take_events());
             step_ns = (2 * step_ns).min(500_000);
             let mut probe = self.probe.get();
-            if number == Sysno::exit_group && probe.is_executing {
+            if matches!(number, Sysno::exit_group | Sysno::execve) && probe.is_executing {
                 return Ok(0);
             }
             if let Some(result) = probe.result.take() {
@@ -339,8 +343,32 @@ impl<'w> GuestCaller<'w> {
         Ok(all)
     }
 
+    /// Replaces the process with a program, whose path is the first argument.
+    pub fn execute(mut self, arguments: &[&str], env: &[&str]) -> io::Result<()> {
+        let texts_at = self.buffer + 8 * (arguments.len() + env.len() + 2) as u64;
+        let (mut pointers, mut texts) = (Vec::new(), Vec::new());
+        for list in [arguments, env] {
+            for text in list {
+                pointers.extend((texts_at + texts.len() as u64).to_le_bytes());
+                texts.extend([text.as_bytes(), &[0]].concat());
+            }
+            pointers.extend([0; 8]);
+        }
+        let buffer = self.put(&[pointers, texts].concat())?;
+        self.call(
+            Sysno::execve,
+            &[texts_at, buffer, buffer + 8 * (arguments.len() + 1) as u64],
+        )
+        .map(drop)
+    }
+
     /// Writes an executable file, and ends the process.
-    pub fn install(mut self, path: &str, mut program: &[u8]) -> io::Result<()> {
+    pub fn install(mut self, path: &str, program: &[u8]) -> io::Result<()> {
+        self.write_program(path, program)?;
+        self.call(Sysno::exit_group, &[0]).map(drop)
+    }
+
+    pub fn write_program(&mut self, path: &str, mut program: &[u8]) -> io::Result<()> {
         let path = self.put_path(path.as_bytes())?;
         let file = self.call(Sysno::creat, &[path, 0o755])?;
         while !program.is_empty() {
@@ -349,8 +377,7 @@ impl<'w> GuestCaller<'w> {
             let written = self.call(Sysno::write, &[file, buffer, length as u64])?;
             program = &program[(written as usize).clamp(1, length)..];
         }
-        self.call(Sysno::close, &[file])?;
-        self.call(Sysno::exit_group, &[0]).map(drop)
+        self.call(Sysno::close, &[file]).map(drop)
     }
 }
 

@@ -7,7 +7,8 @@ use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use serde_json::Value;
 
 use crate::crash_test::described_subject;
-use crate::debug::session::DebugSession;
+use crate::debug::native::TrialTools;
+use crate::debug::session::{DebugSession, StoreWorkload};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
@@ -17,7 +18,7 @@ use crate::plan::placeholder::PlaceholderExpander;
 use crate::plan::property::PropertyCheck;
 use crate::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
 use crate::recording::Recording;
-use crate::report::triage::{TriageContext, TriageStep};
+use crate::report::triage::{TriageContext, TriageScript, TriageStep};
 
 /// The limits on the files that a report quotes for each kind of node.
 const MAX_FILES: usize = 6;
@@ -28,6 +29,7 @@ pub(crate) fn describe(
     recording: &Recording,
     property: &str,
     session: &mut DebugSession<'_>,
+    tools: Option<&TrialTools>,
 ) -> TriageContext {
     let plan = &recording.plan;
     let spec = plan.properties.iter().find(|spec| spec.name == property);
@@ -54,7 +56,49 @@ pub(crate) fn describe(
         _ => None,
     });
     context.builds = Vec::from_iter(BTreeSet::from_iter(builds));
+    if let Some(PropertyCheck::Store {
+        workload,
+        is_finite: true,
+        ..
+    }) = spec.map(|it| &it.check)
+    {
+        context.script = script(recording, &format!("store-{workload}"), session, tools);
+    }
     context
+}
+
+/// The script for a crash test whose driver is `guest`.
+fn script(
+    recording: &Recording,
+    guest: &str,
+    session: &mut DebugSession<'_>,
+    tools: Option<&TrialTools>,
+) -> Option<TriageScript> {
+    let plan = &recording.plan;
+    let settings = store_settings(plan, guest)?;
+    let mut versions = recording.package_versions();
+    versions.retain(|it| !it.starts_with("linux-image-"));
+    versions.extend(
+        described_subject(&plan.description)
+            .filter(|_| versions.is_empty())
+            .map(str::to_owned),
+    );
+    let store = StoreWorkload {
+        node: plan
+            .nodes
+            .iter()
+            .position(|node| node.workloads.iter().any(|it| it.guest == guest))?,
+        guest: plan.guests.get(guest)?,
+        scripts: named_scripts(&settings),
+        settings,
+        versions,
+    };
+    let script = session
+        .native_script(&store, tools)
+        .inspect_err(|error| tracing::warn!(%error, "no script"));
+    script
+        .ok()?
+        .map(|it| TriageScript::new(it.text, it.method, it.has_worked))
 }
 
 /// Each named image, with the guests that run it.
@@ -373,7 +417,8 @@ fn process_steps(plan: &Plan, nodes: &[NodeSpec], process: &ProcessSpec) -> Vec<
         String::from_iter(exports),
     )];
     steps.extend((!adapter.is_empty()).then(|| {
-        let text = "Open the store with this adapter, and send it the writes that the events list.";
+        let text =
+            "Open the store with this adapter, and send it the requests that the script has.";
         TriageStep::new(text, shell_line(&adapter))
     }));
     for (key, text) in [

@@ -15,7 +15,7 @@ use crate::outcome::summary::ReportAttachment;
 use crate::report::events::EventWriter;
 use crate::report::html;
 use crate::report::sources::GuestSourceFiles;
-use crate::report::triage::{TriageContext, TriageReport};
+use crate::report::triage::{TriageContext, TriageReport, TriageScript};
 pub(crate) use context::describe;
 
 /// A replayed failure that can be rendered as Markdown, JSON or HTML.
@@ -34,6 +34,11 @@ impl BugReport<'_> {
     #[must_use]
     pub fn into_markdown(self) -> String {
         self.render(|triage, context| triage.markdown_with(context))
+    }
+
+    /// The shell script that reproduces a crash test's failure without chaosrun.
+    pub(crate) const fn script(&self) -> Option<&TriageScript> {
+        self.context.script.as_ref()
     }
 
     /// Renders the report as an indented JSON document.

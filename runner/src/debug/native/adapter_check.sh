@@ -1,0 +1,23 @@
+# shellcheck shell=sh
+# Reads each key, writes one, and compares the values with the writes that the store has acknowledged.
+sh @ROOT@/steps/run @ROOT@/reads >"$REPRODUCER/read" || exit 1
+cat @ROOT@/requests/* >"$REPRODUCER/sent" 2>/dev/null
+awk '
+FILENAME == ARGV[1] { reply[$1] = $2; next }
+FILENAME == ARGV[2] {
+    if ($2 == "delete") $4 = "-"
+    if ($2 != "put" && $2 != "delete" && $2 != "transaction" || reply[$1] == "fail") next
+    # A write without a clear answer may have taken effect or not.
+    for (i = 3; i < NF; i += 2)
+        if (reply[$1] == "ok") { stored[$i] = $(i + 1); count[$i] = 0 } else doubtful[$i, ++count[$i]] = $(i + 1)
+    next
+}
+$2 != "ok" { print "request " $1 " fails: " substr($0, 1, 200); failed = 1; next }
+$1 < 100 {
+    key = "k" $1; value = NF > 2 ? $3 : "-"; wanted = key in stored ? stored[key] : "-"
+    is_allowed = value == wanted
+    for (i = 1; i <= count[key]; i++) if (value == doubtful[key, i]) is_allowed = 1
+    if (!is_allowed) { print key " is " substr(value, 1, 20) " instead of " substr(wanted, 1, 20); failed = 1 }
+}
+END { exit failed }
+' "$PRINTED" "$REPRODUCER/sent" "$REPRODUCER/read"

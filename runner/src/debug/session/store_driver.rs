@@ -1,0 +1,122 @@
+//! The attempts of a store's driver in a replay, and access to files as its programs see them.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use chaosrun_vmm::machine::ProbedThread;
+use chaosrun_vmm::world::World;
+use syscalls::Sysno;
+
+use super::guest_calls::{GuestCaller, call_number};
+use super::node_files::NodeFileSystem;
+use super::{DebugError, DebugSession};
+use crate::debug::native::{GuestEntry, GuestEntryKind};
+use crate::outcome::event::RunEventKind;
+use crate::plan::workload::STORE_EVENT;
+
+pub(super) const DRIVER_PROGRAM: &str = "chaosrun-guest";
+/// The limits on the files that are read at once.
+const MAX_BYTES: u64 = 64 << 20;
+const MAX_ENTRIES: usize = 3_000;
+
+/// One start of a command or of the adapter, until the next.
+#[derive(Clone)]
+pub(super) struct StoreAttempt {
+    /// `setup`, `check`, or `run` for that command and for the adapter.
+    pub step: &'static str,
+    pub span: Range<u64>,
+}
+
+/// The files at and below `top`.
+pub(super) fn read_tree(caller: &mut GuestCaller<'_>, top: &Path) -> io::Result<Vec<GuestEntry>> {
+    let (mut entries, mut waiting, mut bytes) = (Vec::new(), vec![PathBuf::from(top)], 0_u64);
+    while let Some(path) = waiting.pop() {
+        let stamp = caller.stamp_at(&path, path == top)?;
+        bytes = bytes.saturating_add(stamp.size);
+        if bytes > MAX_BYTES || entries.len() + waiting.len() > MAX_ENTRIES {
+            return Err(io::Error::other("they are too large for a script"));
+        }
+        let kind = if stamp.is(libc::S_IFDIR) {
+            waiting.extend(caller.children(&path)?.into_iter().rev());
+            GuestEntryKind::Directory
+        } else if stamp.is(libc::S_IFLNK) {
+            GuestEntryKind::Link(String::from_utf8_lossy(&caller.read_link(&path)?).into_owned())
+        } else if stamp.is(libc::S_IFREG) {
+            GuestEntryKind::File(caller.read(&path)?)
+        } else {
+            continue;
+        };
+        entries.push(GuestEntry {
+            path: path.to_string_lossy().into_owned(),
+            mode: stamp.mode,
+            owner: (stamp.owner as u32, (stamp.owner >> 32) as u32),
+            kind,
+        });
+    }
+    Ok(entries)
+}
+
+impl DebugSession<'_> {
+    pub(super) fn store_attempts(&self) -> Vec<StoreAttempt> {
+        let mut attempts: Vec<StoreAttempt> = Vec::new();
+        for event in &self.outcome.events {
+            if let RunEventKind::Guest { name, details } = &event.kind
+                && name == STORE_EVENT
+                && details["step"] == "start"
+            {
+                if let Some(last) = attempts.last_mut() {
+                    last.span.end = event.vtime_ns;
+                }
+                let step = match details["what"].as_str() {
+                    Some("`setup`") => "setup",
+                    Some("`check`") => "check",
+                    _ => "run",
+                };
+                attempts.push(StoreAttempt {
+                    step,
+                    span: event.vtime_ns..self.timeline.end_ns(),
+                });
+            }
+        }
+        attempts
+    }
+
+    /// Calls `work` on a copy of the world in which the driver's thread is about to start an attempt.
+    pub(super) fn before_attempt<T>(
+        &mut self,
+        node: usize,
+        attempt: &StoreAttempt,
+        work: impl FnOnce(&mut World, u64) -> io::Result<T>,
+    ) -> Result<T, DebugError> {
+        let is_fork = |thread: &ProbedThread<'_>| {
+            &*thread.identity.program == DRIVER_PROGRAM
+                && matches!(
+                    call_number(thread),
+                    Some(Sysno::clone | Sysno::clone3 | Sysno::fork | Sysno::vfork)
+                )
+        };
+        self.timeline.go_to(attempt.span.start)?;
+        let fork = self
+            .timeline
+            .find_transition(node, attempt.span.end, is_fork)?;
+        let fork = fork.ok_or_else(|| DebugError::unavailable("no program was started"))?;
+        self.timeline.go_to(fork.at_ns)?;
+        let result = self
+            .timeline
+            .with_scratch_world(|world| Ok(work(world, fork.thread)))?;
+        result.map_err(|why| DebugError::unavailable(why.to_string()))
+    }
+
+    /// Reads files through the driver, just before an attempt.
+    pub(super) fn read_before<T>(
+        &mut self,
+        node: usize,
+        attempt: &StoreAttempt,
+        read: impl FnOnce(&mut GuestCaller<'_>) -> io::Result<T>,
+    ) -> Result<T, DebugError> {
+        self.before_attempt(node, attempt, |world, thread| {
+            read(&mut GuestCaller::attach(world, node, Some(thread)).with_buffer()?)
+        })
+    }
+}
