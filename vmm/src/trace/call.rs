@@ -192,6 +192,8 @@ pub struct CallTraits {
     pub needs_space: bool,
     /// Whether it returns a descriptor.
     pub opens: bool,
+    /// Whether it is a write that also syncs its data.
+    pub syncs_write: bool,
 }
 
 /// A call that was observed or trapped.

@@ -15,6 +15,7 @@ use crate::model::MachineModel;
 
 /// O_WRONLY and O_RDWR.
 const O_WRITES: u64 = 3;
+const O_TRUNC: u64 = 0x200;
 /// FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE.
 const FALLOCATE_FREES: u64 = 0x2 | 0x8;
 
@@ -27,6 +28,8 @@ pub(super) struct DescribedCall {
     pub state: KernelFile,
     pub transfer: Option<FileTransfer>,
     pub traits: CallTraits,
+    /// The space that the call gives back to its disk.
+    pub freed_bytes: u64,
 }
 
 impl From<TracedCall> for DescribedCall {
@@ -37,6 +40,7 @@ impl From<TracedCall> for DescribedCall {
             state: KernelFile::default(),
             transfer: None,
             traits: CallTraits::default(),
+            freed_bytes: 0,
         }
     }
 }
@@ -164,7 +168,7 @@ impl<'a> CallDescriber<'a> {
         let mut described =
             DescribedCall::from(self.call(kind, file, port, [target, thread.stack_hash()]));
         if let Some(CallSubject {
-            file: OpenFile::File { .. },
+            file: OpenFile::File { syncs_writes, .. },
             opened_as,
             state,
         }) = subject
@@ -173,6 +177,9 @@ impl<'a> CallDescriber<'a> {
 
             described.transfer = FileTransfer::of(number, thread, self.kernel, state);
             described.traits = traits(number, thread, &described);
+            described.traits.syncs_write =
+                kind == CallKind::Write && (syncs_writes || syncs_by_flag(number, thread, model));
+            described.freed_bytes = freed_bytes(number, thread, &described);
         }
         Some(described)
     }
@@ -205,6 +212,24 @@ fn traits(number: Sysno, thread: ThreadView<'_>, described: &DescribedCall) -> C
             .is_some_and(|it| it.middle().is_some()),
         needs_space,
         opens,
+        syncs_write: false,
+    }
+}
+
+fn freed_bytes(number: Sysno, thread: ThreadView<'_>, described: &DescribedCall) -> u64 {
+    let allocated = described.state.allocated;
+    match described.call.kind {
+        CallKind::Unlink | CallKind::Rename => allocated,
+        CallKind::Create if open_flags(number, thread).is_some_and(|it| it & O_TRUNC != 0) => {
+            allocated
+        }
+        CallKind::Truncate if number != Sysno::fallocate => {
+            allocated.saturating_sub(thread.argument(1))
+        }
+        CallKind::Truncate if thread.argument(1) & FALLOCATE_FREES != 0 => {
+            allocated.min(thread.argument(3))
+        }
+        _ => 0,
     }
 }
 

@@ -8,7 +8,7 @@ use syscalls::x86_64::Sysno;
 
 use super::describe::DescribedCall;
 use super::tracer::{CallKey, key_of};
-use super::transfer::{CutTransfer, RawCall};
+use super::transfer::{CutTransfer, FileTransfer, RawCall};
 use super::{ARGUMENTS, CallFate, CallKind, RAX, TracedCall};
 use crate::time::VirtTime;
 
@@ -18,6 +18,8 @@ const SYSCALL_BYTES: u64 = 2;
 const WRITE_AND_WAIT: u64 = 7;
 const EIO: u16 = 5;
 const ENOSPC: u16 = 28;
+/// The space that a call without data is taken to need.
+const BLOCK_BYTES: u64 = 4096;
 /// How long a disk stays full, unless chaosrun starts another program first.
 const FULL_DISK_NS: u64 = 1_000_000_000;
 
@@ -115,6 +117,8 @@ struct LastingError {
     first: ErrorOptions,
     /// Unless the disk stays full, only the retry of that short transfer fails.
     stays_full: bool,
+    /// The space that programs have freed since then, and not used again.
+    free_bytes: u64,
 }
 
 /// The thread that a trap has stopped.
@@ -181,10 +185,12 @@ fn halved_write((number, mut arguments): RawCall) -> RawCall {
 }
 
 /// What stands for a sync that fails. A real one would commit the journal, and an error there would abort the
-/// file system. But no call writes only the pages of a mapping.
+/// file system. But no call writes only the pages of a mapping, and a synchronous write must reach the cache.
 fn failing_sync(original: RawCall, errno: u16, has_page_errors: bool) -> Replacement {
     let call = match Sysno::new(original.0 as u32 as usize) {
-        Some(Sysno::msync | Sysno::syncfs | Sysno::sync) if has_page_errors => original,
+        number if has_page_errors && !matches!(number, Some(Sysno::fsync | Sysno::fdatasync)) => {
+            original
+        }
         _ => {
             let [file, .., fifth, sixth] = original.1;
             (
@@ -322,11 +328,20 @@ impl Diversions {
         now: VirtTime,
     ) -> Option<Replacement> {
         self.lasting.take_if(|error| now >= error.until);
-        let (error, options) = (self.lasting.as_ref()?, ErrorOptions::of(described));
+        let (error, options) = (self.lasting.as_mut()?, ErrorOptions::of(described));
         if described.call.file.is_none() || options.filesystem != error.first.filesystem {
             return None;
         }
         if error.stays_full {
+            error.free_bytes = error.free_bytes.saturating_add(described.freed_bytes);
+            let needed = described
+                .transfer
+                .as_ref()
+                .map_or(BLOCK_BYTES, FileTransfer::needed_bytes);
+            if options.needs_space && needed <= error.free_bytes {
+                error.free_bytes -= needed;
+                return None;
+            }
             return options.on_full_disk();
         }
         // Without an inode, the offset is unknown too.
@@ -407,6 +422,7 @@ impl Diversions {
             until: now.after(FULL_DISK_NS),
             first,
             stays_full,
+            free_bytes: 0,
         });
         replacement
     }

@@ -344,7 +344,7 @@ impl KernelView<'_> {
         Some((entry, unknown))
     }
 
-    /// Resolves a path relative to a descriptor. A last symbolic link is passed only if the call `follows` it.
+    /// Resolves a path relative to a descriptor. `follows` applies to a symbolic link at its end.
     pub fn resolve(
         self,
         directory: u64,

@@ -118,6 +118,15 @@ impl FileTransfer {
         !self.is_read && self.end > self.start.max(self.allocated)
     }
 
+    /// The space that a write takes from its disk.
+    pub fn needed_bytes(&self) -> u64 {
+        let start = self.allocated.max(self.start / PAGE * PAGE);
+        self.end
+            .saturating_sub(start)
+            .div_ceil(PAGE)
+            .saturating_mul(PAGE)
+    }
+
     /// The page boundary in the middle of those that the transfer crosses.
     pub fn middle(&self) -> Option<u64> {
         self.middle_from(self.start.checked_add(1)?)

@@ -109,8 +109,7 @@ impl Cpu {
             in_interrupt_handler: _,
             store_delta: _,
             jump_cache: _,
-            // A position in the memory's protection log, independent of the memory's contents.
-            cursor: _,
+            cursor: _, // A position in the memory's protection log, independent of its contents.
             // Fixed at creation.
             model: _,
             v3: _,

@@ -14,12 +14,16 @@ pub const IDLE_LINK: &str = "/tmp/chaosrun-idle";
 
 const MAX_FILES: usize = 20_000;
 /// Programs expect these on any machine.
-const STANDARD_DIRECTORIES: [&str; 9] = [
+const STANDARD_DIRECTORIES: [&str; 13] = [
     "/tmp",
     "/run",
     "/root",
     "/home",
     "/opt",
+    "/srv",
+    "/usr/local",
+    "/usr/share",
+    "/var/spool",
     "/var/lib",
     "/var/log",
     "/var/cache",

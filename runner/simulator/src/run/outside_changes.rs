@@ -1,5 +1,5 @@
-//! Notices changes at which an exhaustive search cannot inject a fault: asynchronous I/O, and data that a crash
-//! test has taken for a program of the host.
+//! Notices changes at which an exhaustive search cannot inject a fault: asynchronous I/O, and data that a
+//! crash test has taken for a program of the host.
 
 mod async_io;
 pub(crate) mod host_files;

@@ -74,6 +74,7 @@ impl ExhaustiveFault {
 fn errors_of(event: &CallEvent) -> &'static [&'static str] {
     let traits = event.traits;
     match event.call.kind {
+        CallKind::Write if traits.needs_space && traits.syncs_write => &["full", "short", "EIO"],
         CallKind::Write if traits.needs_space && traits.spans_pages => &["full", "short"],
         CallKind::Write if traits.needs_space => &["full", "ENOSPC"],
         CallKind::Read if traits.spans_pages => &["EIO", "short"],
@@ -87,6 +88,7 @@ fn errors_of(event: &CallEvent) -> &'static [&'static str] {
         | CallKind::Read
         | CallKind::Rename
         | CallKind::Unlink
+        | CallKind::Metadata
         | CallKind::Truncate => &["EIO"],
         _ => &[],
     }
@@ -193,10 +195,11 @@ impl FaultInjector<'_> {
             }
             CallPhase::After => Vec::new(),
         };
-        let fails_syncs = self.plan.faults.exhaustive_sync_errors && event.call.kind.is_sync();
+        let fails_syncs = self.plan.faults.exhaustive_sync_errors
+            && (event.call.kind.is_sync() || event.traits.syncs_write);
         faults.retain(|fault| match fault {
             ExhaustiveFault::Error(_) if self.stage.error.is_some() => false,
-            ExhaustiveFault::Error(_) if fails_syncs => true,
+            ExhaustiveFault::Error("EIO") if fails_syncs => true,
             _ => self.plan.faults.exhaustive.contains(&fault.effect().kind()),
         });
         faults

@@ -219,7 +219,7 @@ impl FaultInjector<'_> {
             }
             OperationFault::Fail(errno) => {
                 self.calls.fate.errno = Some(errno);
-                self.calls.fate.drops_pages = self.drops_pages_of_failed_sync();
+                self.calls.fate.drops_pages = self.drops_pages_of_failed_sync(errno);
                 None
             }
             OperationFault::Shorten => {
@@ -250,12 +250,13 @@ impl FaultInjector<'_> {
 
     /// Whether the trapped call is a sync whose failure loses its pages. With `data=journal`, it would abort
     /// the journal instead.
-    fn drops_pages_of_failed_sync(&mut self) -> bool {
-        let Some(event) = self
-            .calls
-            .trapped
-            .as_ref()
-            .filter(|event| event.call.kind.is_sync())
+    fn drops_pages_of_failed_sync(&mut self, errno: u16) -> bool {
+        // A synchronous write runs out of space before it reaches the cache.
+        let fails_write = i32::from(errno) == libc::EIO && self.plan.has(ModelRule::PageErrors);
+        let Some(event) =
+            self.calls.trapped.as_ref().filter(|event| {
+                event.call.kind.is_sync() || fails_write && event.traits.syncs_write
+            })
         else {
             return false;
         };
