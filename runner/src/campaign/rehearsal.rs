@@ -8,6 +8,7 @@ use chaosrun_protocol::store::StoreCanary;
 use super::canaries::with_store_canary;
 use super::sweep::Sweep;
 use super::variations::account_in;
+use crate::crash_test::stubs::needed_program;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
 use crate::outcome::text::line;
 use crate::plan::ModelRule;
@@ -16,12 +17,21 @@ use crate::scenario::vocab::{FaultKind, NodeKind};
 
 /// Why a crash test that has changed these files cannot pass, as a message with its help.
 pub(super) fn files_in_memory(files: &BTreeSet<String>) -> Option<(String, &'static str)> {
+    if let Some(name) = files.iter().find_map(|file| needed_program(file)) {
+        return Some((
+            format!(
+                "the programs start `{}`, which was not copied",
+                line(name, 200)
+            ),
+            "add it with `crash-test --program` or `--file`",
+        ));
+    }
     Some((
         format!(
             "the programs change `{}`, which is on no disk of the test",
             line(files.first()?, 200)
         ),
-        "keep the file in a directory with a disk, such as the working directory; `crash-test --disk` adds one",
+        "keep the file on a disk, as in the working directory; `crash-test --disk` adds one",
     ))
 }
 

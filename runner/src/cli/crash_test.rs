@@ -1,5 +1,6 @@
 //! `chaosrun crash-test`: writes the scenario for a few commands or an adapter, and searches it.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use super::run::CommonRunArgs;
 use super::successor::Successor;
 use super::{Exit, Failure, print, units};
 use crate::campaign::{RunResults, SeedChoice};
+use crate::crash_test::stubs::needed_program;
 use crate::crash_test::{
     CrashTest, CrashTestError, MAX_DISKS, ProgramSource, TestedFilesystem, TestedProgram,
     disk_directory, outermost, with_disks_for,
@@ -21,6 +23,9 @@ use crate::outcome::cause::FailureCause;
 use crate::outcome::finding::PROGRAM_OUTPUT;
 use crate::outcome::summary::ExhaustiveSummary;
 use crate::outcome::time::counted;
+
+/// The limit on the programs that runs can add. Each may cost a restart.
+const MAX_HELPERS: usize = 64;
 
 const FAULTS: [&str; 3] = ["process-kill", "power-loss", "call-error"];
 
@@ -64,6 +69,9 @@ pub(super) struct CrashTestArgs {
     /// Also copy this file or directory, to the same absolute path.
     #[arg(long, value_name = "PATH")]
     file: Vec<PathBuf>,
+    /// Also copy this program from `PATH`. Those that a run starts are copied without this.
+    #[arg(long, value_name = "NAME")]
+    program: Vec<String>,
     /// Give this directory a disk too. Those in which a run changes files get one without this.
     #[arg(long, value_name = "DIR", value_parser = disk_directory)]
     disk: Vec<String>,
@@ -186,6 +194,7 @@ impl CrashTestArgs {
             faults: self.faults.clone(),
             filesystems,
             disks,
+            helpers: self.program.clone(),
             has_large_sectors: self.sector_size == "4096",
             timeout_ns: self.timeout,
             directory: std::env::current_dir().unwrap_or_default(),
@@ -197,6 +206,22 @@ impl CrashTestArgs {
                 _ => 1,
             },
         })
+    }
+
+    /// The directories and programs that the runs have used, although the test lacks them.
+    fn additions(&self, disks: &[String], results: &RunResults) -> (Vec<String>, Vec<String>) {
+        let reports = results.document.reports.iter();
+        let files = BTreeSet::from_iter(reports.flat_map(|it| &it.exercised.files_in_memory));
+        let needed = files
+            .iter()
+            .filter_map(|it| needed_program(it).map(str::to_owned));
+        let programs =
+            needed.filter(|it| !self.program.contains(it) && self.program.len() < MAX_HELPERS);
+        let programs = programs.collect();
+        (
+            with_disks_for(disks, files.into_iter()).unwrap_or_default(),
+            programs,
+        )
     }
 
     pub(super) fn run(mut self) -> Result<Exit, Failure> {
@@ -221,28 +246,22 @@ impl CrashTestArgs {
         let scenarios = campaign.load(&[file])?;
         let successor = campaign.options().sandbox.then(Successor::start);
         let results = campaign.run(&scenarios, &options)?;
-        let files = results
-            .document
-            .reports
-            .iter()
-            .flat_map(|it| &it.exercised.files_in_memory);
-        if let Some(disks) = with_disks_for(&disks, files).filter(|_| !campaign.is_cancelled())
+        let (disks, programs) = self.additions(&disks, &results);
+        if (!disks.is_empty() || !programs.is_empty())
+            && !campaign.is_cancelled()
             && successor.as_ref().is_none_or(Result::is_ok)
         {
-            let list = disks.join(", ");
-            say(&format!(
-                "chaosrun: the programs also change files in {list}; starting again with a disk for each"
-            ));
+            announce_restart(&disks, &programs);
             drop((results, campaign, input));
-            return match successor {
-                Some(Ok(successor)) => {
-                    Ok(successor.run(disks.iter().map(|it| format!("--disk={it}"))))
-                }
-                _ => {
-                    self.disk.extend(disks);
-                    self.run()
-                }
+            let Some(Ok(successor)) = successor else {
+                self.disk.extend(disks);
+                self.program.extend(programs);
+                return self.run();
             };
+            let disks = disks.iter().map(|it| format!("--disk={it}"));
+            return Ok(
+                successor.run(disks.chain(programs.iter().map(|it| format!("--program={it}"))))
+            );
         }
         drop(successor);
         require_success_without_faults(&results, &source)?;
@@ -261,11 +280,25 @@ impl CrashTestArgs {
         }
         if matches!(exit, Ok(Exit::Passed)) {
             say(
-                "chaosrun: these faults are a sample: each site was tried at a few calls, with some crash states",
+                "chaosrun: these faults are a sample: a few calls of each site, with some crash states",
             );
         }
         say(&format!("chaosrun: {total}"));
         exit
+    }
+}
+
+fn announce_restart(disks: &[String], programs: &[String]) {
+    for (names, verb, remedy) in [
+        (disks, "change files in", "a disk for"),
+        (programs, "start", "a copy of"),
+    ] {
+        if !names.is_empty() {
+            let list = names.join(", ");
+            say(&format!(
+                "chaosrun: the programs also {verb} {list}; starting again with {remedy} each"
+            ));
+        }
     }
 }
 

@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn changed_files_get_the_fewest_and_innermost_disks() {
         for (disks, files, expected) in [
-            ("", "/root/.notes", "/root"),
+            ("", "/srv/.notes", "/srv"),
             (
                 "",
                 "/var/lib/app /var/spool/mail/a /etc/passwd",

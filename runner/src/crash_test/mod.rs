@@ -8,6 +8,7 @@ mod python;
 mod root;
 mod runtimes;
 mod scenario;
+pub(crate) mod stubs;
 mod versions;
 pub(crate) mod words;
 
@@ -66,6 +67,9 @@ pub(crate) struct CrashTest {
     /// The further directories that have a disk.
     #[serde(default)]
     pub disks: Vec<String>,
+    /// The programs in `PATH` that no command names.
+    #[serde(default)]
+    pub helpers: Vec<String>,
     pub has_large_sectors: bool,
     pub timeout_ns: Option<u64>,
     pub seed: u64,
@@ -177,6 +181,9 @@ impl CrashTest {
                 adapter = programs.add_adapter(command)?;
                 programs.note_versions();
             }
+        }
+        for name in &self.helpers {
+            programs.add_helper(name)?;
         }
         let staged = programs.finish()?;
         let text = |root: &Path, header| self.scenario(&staged, &adapter, root).into_file(header);

@@ -9,7 +9,7 @@ use chaosrun_simulator::internal::HOST_FILES_VARIABLE;
 
 use super::root::{StagedRoot, start_of};
 use super::words::{self, SEPARATORS, ShellWord, quoted};
-use super::{CrashTestError, ProgramSource, host_files, node, python, runtimes, versions};
+use super::{CrashTestError, ProgramSource, host_files, node, python, runtimes, stubs, versions};
 
 /// The directory of links to the programs that were found in the host's `PATH`.
 const LINKS: &str = "/chaosrun-bin";
@@ -55,7 +55,7 @@ pub(super) struct ProgramCollector {
     versions: BTreeSet<String>,
 }
 
-fn is_executable(path: &Path) -> bool {
+pub(super) fn is_executable(path: &Path) -> bool {
     path.metadata()
         .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
@@ -83,6 +83,31 @@ fn own_program(word: &str) -> Option<PathBuf> {
     let path = Path::new(word);
     let is_script = path.is_file() && is_script_name(path);
     (is_script || word.contains('/') && is_executable(path)).then(|| absolute(path).ok())?
+}
+
+/// The files that a word may name through `$0`: its longest end that exists beside the script.
+fn neighbors_named(script: &Path, word: &str) -> Vec<PathBuf> {
+    let directory = glob::Pattern::escape(&script.with_file_name("").to_string_lossy());
+    let files = |end: &str| match end.ends_with("*.sh") || end.ends_with("*.bash") {
+        true => Vec::from_iter(
+            glob::glob(&format!("{directory}{end}"))
+                .into_iter()
+                .flatten()
+                .flatten(),
+        ),
+        false => vec![script.with_file_name(end)],
+    };
+    let starts = word.match_indices('/').map(|(at, _)| at + 1);
+    let ends = word
+        .contains('/')
+        .then_some(0)
+        .into_iter()
+        .chain(starts)
+        .map(|at| &word[at..]);
+    ends.filter(|end| !end.starts_with('/'))
+        .map(|end| Vec::from_iter(files(end).into_iter().filter(|it| it.is_file())))
+        .find(|files| !files.is_empty())
+        .unwrap_or_default()
 }
 
 /// An absolute path without `..`. Links after the last `..` stay, since a program may depend on its name.
@@ -140,6 +165,18 @@ impl ProgramCollector {
             .map_err(CrashTestError::at(path))?;
         self.own_files.insert(path.clone());
         self.add_program(&path, true)
+    }
+
+    /// Adds a program from `PATH`, and the one in `/usr/bin` that has the same name.
+    pub fn add_helper(&mut self, name: &str) -> Result<(), CrashTestError> {
+        if !self.uses_host || name.contains('/') || find_in_path(name).is_none() {
+            return Err(CrashTestError::Usage {
+                problem: format!("`--program` cannot copy `{name}` from the host's `PATH`"),
+                help: "use `--file` for a path, and add a package to `--packages`",
+            });
+        }
+        self.add_name(name)?;
+        self.add_program(&Path::new("/usr/bin").join(name), false)
     }
 
     /// Adds a file that a shell reads, whatever its name and mode are. Returns its path.
@@ -388,22 +425,28 @@ impl ProgramCollector {
         let lines = text
             .lines()
             .filter(|line| searches && !line.trim_start().starts_with('#'));
-        // A script finds its neighbors through `$0`.
-        let neighbor_of = |word: &str| Some(path.with_file_name(word.rsplit_once('/')?.1));
-        let is_file = |text: &str| neighbor_of(text).is_some_and(|it| it.is_file());
+        let is_file = |text: &str| !neighbors_named(path, text).is_empty();
         for found in lines
             .chain([first])
             .flat_map(|line| words::split(line, is_file))
         {
             let word = &*found.name;
             let name = word.rsplit('/').next().unwrap_or_default();
-            let neighbor = neighbor_of(word).filter(|it| searches && it.is_file());
-            if let Some(neighbor) = neighbor.as_ref().filter(|_| found.is_in_source_command) {
-                self.add_sourced(neighbor)?;
-            } else if let Some(neighbor) =
-                neighbor.and_then(|it| own_program(&it.to_string_lossy()))
-            {
-                self.add_file(&neighbor)?;
+            let mut neighbors = if searches {
+                neighbors_named(path, word)
+            } else {
+                Vec::new()
+            };
+            neighbors.retain(|it| {
+                found.is_in_source_command || own_program(&it.to_string_lossy()).is_some()
+            });
+            if !neighbors.is_empty() {
+                for neighbor in neighbors {
+                    match found.is_in_source_command {
+                        true => drop(self.add_sourced(&neighbor)?),
+                        false => self.add_file(&neighbor)?,
+                    }
+                }
             } else if !word.starts_with('/') || !self.uses_host || !is_executable(Path::new(word)) {
                 self.add_name(word)?;
             } else if python::is_interpreter(name) {
@@ -467,6 +510,7 @@ impl ProgramCollector {
             variables.push(("CLASSPATH", self.add_class_path(&list)?));
         }
         self.root.add_libraries()?;
+        stubs::add(&self.root).map_err(CrashTestError::at(Path::new(stubs::STUB)))?;
         let etc = self.root.place(Path::new("/etc"));
         for (name, text) in [
             ("passwd", &*format!("root:x:0:0:root:{home}:/bin/sh\n")),
@@ -517,7 +561,7 @@ impl ProgramCollector {
         }));
         // A disk for the home directory gets a copy of its files, which may be a whole interpreter.
         let home = if self.root.place(Path::new("/root")).exists() {
-            "/home/root"
+            "/root-home"
         } else {
             "/root"
         };

@@ -101,8 +101,8 @@ impl CrashTest {
             ])
     }
 
-    /// The faults on the file systems after the first. A kill leaves the same files everywhere, and so does an
-    /// error of any call but a sync.
+    /// The faults on the file systems after the first. A kill leaves the same files everywhere, and so does
+    /// an error of any call but a sync.
     fn later_faults(&self) -> Vec<String> {
         let has = |name: &str| self.faults.iter().any(|fault| fault == name);
         match (has("power-loss"), has("call-error")) {

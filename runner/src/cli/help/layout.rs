@@ -193,7 +193,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "crash-test",
         &[
             (MAIN, "setup run check adapter operations for cpu out print"),
-            ("Programs", "packages suite image file env timeout"),
+            ("Programs", "packages suite image file program env timeout"),
             ("Faults", "faults filesystem disk sector-size seed"),
             ("Findings", "dashboard findings discard-findings record"),
             WORKERS,
