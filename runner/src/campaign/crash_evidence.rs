@@ -94,16 +94,17 @@ impl CrashReplayer<'_> {
         self.can_explain(finding).then_some(())?;
         let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
         let failure = Vec::from_iter([&*finding.summary].into_iter().chain(evidence)).join("\n");
-        let crash = session
+        let mut crash = session
             .explain_crash(&failure)
             .inspect_err(|error| tracing::warn!(%error, "no explanation"))
             .ok()??;
-        let mut cause = crash.story.explanation();
-        let mut syncs = crash.story.missing_syncs().into_iter();
-        if let Some(advice) = syncs.find(|it| {
+        let advice = crash.story.missing_syncs().into_iter().find(|it| {
             self.is_cured_by_sync(&crash, it, finding, session.outcome())
                 .is_some()
-        }) {
+        });
+        crash.story.culprits = advice.as_ref().map(|it| it.culprits.clone());
+        let mut cause = crash.story.explanation();
+        if let Some(advice) = advice {
             cause = format!("{cause}\n{}", advice.text);
         }
         let evidence = [

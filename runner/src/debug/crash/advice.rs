@@ -1,9 +1,13 @@
 //! The syncs that may cure a failure. Each is tried by a replay before it is shown.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::{listed, wrapped};
 use super::{CrashStory, FileAction, FileOperation, OperationForm};
+
+/// So many files are tried alone. Each costs up to two replays.
+const MAX_SINGLE_FILES: usize = 3;
 
 /// Syncs to add after an operation, with the advice to give if they remove the failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,20 +17,45 @@ pub(crate) struct SyncAdvice {
     /// The files and directories, as they are called then.
     pub paths: BTreeSet<String>,
     pub text: String,
+    /// The lost operations that it is about.
+    pub culprits: Vec<usize>,
 }
 
 impl CrashStory {
-    /// The advice for the files that the failure names comes before that for all lost changes.
+    /// The suspects by file, if there are several. Syncing any file may also store all names, so those that
+    /// have lost no data come first, and then the latest.
+    fn lost_by_file(&self) -> Vec<Vec<usize>> {
+        let mut files: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for index in self.lost() {
+            files
+                .entry(&self.operations[index].handle)
+                .or_default()
+                .push(index);
+        }
+        let mut files = Vec::from_iter(files.into_values());
+        files.sort_by_key(|lost| {
+            let has_data = lost.iter().any(|index| !self.sync_target(*index, *index).0);
+            (has_data, Reverse(lost.last().copied()))
+        });
+        files.truncate(if files.len() > 1 { MAX_SINGLE_FILES } else { 0 });
+        files
+    }
+
+    /// The advice for single files, then for those that the failure names, and last for all lost changes.
     pub fn missing_syncs(&self) -> Vec<SyncAdvice> {
         let mut all: Vec<SyncAdvice> = Vec::new();
-        for lost in [self.lost(), self.all_lost()] {
+        for lost in self
+            .lost_by_file()
+            .into_iter()
+            .chain([self.lost(), self.all_lost()])
+        {
             let orders = [self.reordering(&lost), self.broken_promise(&lost)];
             for advice in orders
                 .into_iter()
                 .flatten()
-                .filter_map(|it| self.advice(it))
+                .filter_map(|it| self.advice(it, &lost))
             {
-                if !all.contains(&advice) {
+                if all.iter().all(|it| it.text != advice.text) {
                     all.push(advice);
                 }
             }
@@ -34,7 +63,7 @@ impl CrashStory {
         all
     }
 
-    /// What to sync for the operation at `index`, once that at `last` is made. Also says if it is a directory.
+    /// Whether the operation at `index` needs the sync of a directory, and the path after that at `last`.
     fn sync_target(&self, index: usize, last: usize) -> (bool, &str) {
         let own = &self.operations[index];
         if let FileAction::Create | FileAction::Rename { .. } | FileAction::Remove = own.action {
@@ -54,7 +83,7 @@ impl CrashStory {
     }
 
     /// `next` is the operation that has overtaken the `lost` ones.
-    fn advice(&self, (next, lost): (usize, Vec<usize>)) -> Option<SyncAdvice> {
+    fn advice(&self, (next, lost): (usize, Vec<usize>), culprits: &[usize]) -> Option<SyncAdvice> {
         // A replay can add a call only after another one.
         let last = *lost
             .last()
@@ -87,6 +116,7 @@ impl CrashStory {
                 .map(|(_, path)| path.to_owned())
                 .collect(),
             text: wrapped(&text),
+            culprits: culprits.to_vec(),
         })
     }
 

@@ -49,7 +49,7 @@ fn fate(
     index: usize,
     files: &SurvivingFiles,
 ) -> Option<OperationFate> {
-    use FileAction::{Create, Metadata, Remove, Rename, Space, Sync, Truncate, Write};
+    use FileAction::{Create, Metadata, Remove, Rename, Sync, Truncate};
     use OperationFate::{Kept, Lost};
     let own = Some(&operations[index]).filter(|own| own.is_change())?;
     let (handle, later) = (
@@ -99,6 +99,16 @@ fn fate(
                 .filter(|_| !is_hidden)?;
             Some(if *found == (*value)? { Kept } else { Lost })
         }
+        _ => content_fate(operations, index, files.ranges.get(&index)?),
+    }
+}
+
+/// The fate of a change of some bytes, which are `found` after the power loss.
+fn content_fate(operations: &[FileOperation], index: usize, found: &[u8]) -> Option<OperationFate> {
+    use FileAction::{Space, Write};
+    use OperationFate::{Kept, Lost};
+    let own = &operations[index];
+    match &own.action {
         Space {
             change: SpaceChange::Punch | SpaceChange::Zero,
             offset,
@@ -111,19 +121,14 @@ fn fate(
             {
                 return None;
             }
-            Some(if files.ranges.get(&index)?.iter().all(|byte| *byte == 0) {
+            Some(if found.iter().all(|byte| *byte == 0) {
                 Kept
             } else {
                 Lost
             })
         }
         Write { offset, data, .. } => {
-            let fate = write_fate(
-                (*offset)?,
-                data,
-                files.ranges.get(&index)?,
-                &later_ranges(operations, index),
-            )?;
+            let fate = write_fate((*offset)?, data, found, &later_ranges(operations, index))?;
             match fate {
                 // Other bytes in the place of a durable write have come through a memory mapping.
                 _ if fate != Kept && is_durable(operations, index) => None,

@@ -1,7 +1,8 @@
 //! The words that explain a crash or a failed call.
 
-use super::names::wrapped;
+use super::names::{listed, wrapped};
 use super::{FileAction, FileOperation, OperationFate, OperationForm};
+use crate::outcome::text::line;
 use crate::plan::fault::InjectableError;
 
 pub(super) const FULL: &str = InjectableError::FULL.name;
@@ -36,6 +37,10 @@ pub(crate) struct CrashStory {
     pub mount: String,
     /// What the failure says, which may name the file that matters.
     pub failure: String,
+    /// The lost operations whose sync has removed the failure in a replay, if that is known.
+    pub culprits: Option<Vec<usize>>,
+    /// The mount points of the node, if the operations may expect them to be one file system.
+    pub separate_mounts: Vec<String>,
 }
 
 impl CrashStory {
@@ -46,6 +51,9 @@ impl CrashStory {
 
     /// Those that probably matter. If the failure names one of their files, they are only its operations.
     pub(super) fn lost(&self) -> Vec<usize> {
+        if let Some(culprits) = &self.culprits {
+            return culprits.clone();
+        }
         let mut all = self.all_lost();
         // Many mapped files are only shared memory, which recovery builds again.
         let is_call = |index: &usize| self.operations[*index].form != OperationForm::Mapped;
@@ -375,6 +383,17 @@ impl CrashStory {
             "`check` had changed files before the fault, and ran again after it. If it consumes what it \
              looks for, or cannot be repeated, the mistake is in the check.".to_owned()
         }));
+        if !self.separate_mounts.is_empty() {
+            let names = self
+                .separate_mounts
+                .iter()
+                .map(|it| format!("`{}`", line(it, 90)));
+            sentences.push(format!(
+                "{} are separate file systems here, so a rename or a `syncfs` covers only one. If your \
+                 machines always have them on one, keep all files in one of them for the test.",
+                listed(names.collect(), "more", "more")
+            ));
+        }
         let (fault, frequency) = self.weakest_fault();
         sentences.push(match self.is_only_fault {
             true => format!("The weakest fault that showed this failure is {fault}. {frequency}"),

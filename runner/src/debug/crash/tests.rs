@@ -79,6 +79,8 @@ fn story(operations: Vec<FileOperation>, failure: &str) -> CrashStory {
         repeats_check: false,
         mount,
         failure,
+        culprits: None,
+        separate_mounts: Vec::new(),
     }
 }
 

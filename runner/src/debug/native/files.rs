@@ -141,7 +141,7 @@ pub(super) fn packed(entries: &[GuestEntry]) -> io::Result<String> {
     Ok(out + DELIMITER + "\n")
 }
 
-/// Commands that create `entries`, whose texts may have the placeholder. Short ones can be read in the script.
+/// Commands that create `entries`, whose texts may have the placeholder. Short ones stay readable.
 pub(super) fn readable(entries: Vec<GuestEntry>) -> io::Result<String> {
     let (mut shown, mut others, mut later, mut count) =
         (String::new(), Vec::new(), String::new(), 0);
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn only_whole_paths_move() {
         let map = PathMap(
-            [("/data", "/data"), ("/home/me", "/files")]
+            [("/data", "/data"), ("/srv/me", "/files")]
                 .map(|(a, b)| (a.into(), b.into()))
                 .into(),
         );
@@ -205,7 +205,7 @@ mod tests {
                 "db=sqlite:///data/db -C/data",
                 "db=sqlite://@ROOT@/data/db -C@ROOT@/data",
             ),
-            ("sh '/home/me/a b'", "sh '@ROOT@/files/a b'"),
+            ("sh '/srv/me/a b'", "sh '@ROOT@/files/a b'"),
             (
                 "/database /srv/data ./data ${x}/data",
                 "/database /srv/data ./data ${x}/data",

@@ -97,7 +97,7 @@ impl NativeTest {
             NativeMethod::DamagedFiles(entries, printed) => {
                 let mut entries = Vec::from_iter(entries.iter().map(|it| self.placed(it)));
                 entries.push(GuestEntry::file("/printed".to_owned(), printed.clone()));
-                code.variables.push(("fault", "a crash".to_owned()));
+
                 code.functions.push(part(include_str!("damaged.sh")));
                 code.functions.push(format!(
                     "restore_damaged_files() {{\n{}}}\n",
@@ -185,9 +185,9 @@ impl NativeTest {
         }
         let mut out = format!(
             "#!/bin/sh\n\
-             # Reproduces a failure. It runs the steps at its end in a temporary directory, first without a fault.\n\
+             # Reproduces a failure. It runs the steps below in a new directory, first without a fault.\n\
              # The second time, it {}.\n\
-             # The exit code is 1 if the check then fails, 0 if it passes, and 2 if the steps do not work here.\n\
+             # The exit code is 1 if the check then fails, 0 if it passes, and 2 if the steps do not work.\n\
              # Use a machine that you can discard, because the programs may change files elsewhere.\n",
             method.describe()
         );

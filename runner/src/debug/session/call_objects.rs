@@ -17,8 +17,8 @@ const UNNAMED: &str = "(unnamed)";
 
 /// The position in a command's output, if that is kept for its check. In the driver's pipe, it is 0.
 fn kept_output_position(caller: &mut GuestCaller<'_>, file: u64) -> Option<u64> {
-    let status = caller.status(Path::new("/proc/self/fd/1"), true);
-    let is_kept = status.is_ok_and(|(mode, _)| mode == libc::S_IFIFO | OUTPUT_PIPE_MODE);
+    let stamp = caller.stamp(GuestFile::Open(file));
+    let is_kept = stamp.is_ok_and(|it| it.mode == libc::S_IFIFO | OUTPUT_PIPE_MODE);
     // Machine model 3 has a disk in place of the pipe.
     let position = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64]);
     position.ok().or(is_kept.then_some(0))

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use chaosrun_vmm::trace::{CallKind, CallPhase, TRAP_STOP_NS, partial_write_site};
 use serde::Deserialize;
@@ -91,6 +91,31 @@ impl ExplainedCrash {
         };
         Some(((from.returned_ns?, from.entry.thread), trigger))
     }
+}
+
+fn detail(fault: &InjectedFault, key: &str) -> Option<String> {
+    Some(fault.details.named.get(key)?.as_str()?.to_owned())
+}
+
+/// A fault's kind, its phase, and the site of the call that it has interrupted.
+fn classify(fault: &InjectedFault) -> (StorageFault, CallPhase, Option<u32>) {
+    let call = fault.details.named.get("call").cloned().unwrap_or_default();
+    let phase = CallPhase::deserialize(&call["phase"]).unwrap_or(CallPhase::After);
+    let is_partial = call["syscall"] == CallKind::PartialWrite.name();
+    let site = match call["site"].as_u64() {
+        _ if phase == CallPhase::After => None,
+        Some(site) if is_partial => Some(partial_write_site(site as u32)),
+        site => site.map(|site| site as u32),
+    };
+    let kind = match (&*fault.name, detail(fault, "error")) {
+        (_, Some(error)) => StorageFault::Error(error),
+        ("process-kill", _) if is_partial => StorageFault::KillInWrite,
+        ("process-kill", _) => StorageFault::Kill,
+        _ => StorageFault::PowerLoss {
+            is_during: is_partial || matches!(phase, CallPhase::Flush(_)),
+        },
+    };
+    (kind, phase, site)
 }
 
 const fn is_lookup(call: &FileCall) -> bool {
@@ -342,15 +367,19 @@ impl DebugSession<'_> {
             entries.extend(call.call.as_ref().map(|it| (call.entry.at_ns, it.site)));
             let is_hit = Some(call.entry.at_ns) == hit_ns;
             let is_noise = match call.operation.error {
-                Some(error) => !["EIO", "ENOSPC"].contains(&error),
+                Some(error) => !["EIO", "ENOSPC", "EXDEV"].contains(&error),
                 None => is_lookup(&call),
             };
             if is_noise && !is_hit {
                 continue;
             }
-            if self.identify_call(node, &mut call)? || is_hit {
-                kept.push(call);
+            if !self.identify_call(node, &mut call)? {
+                call.operation.action = FileAction::Open;
+                if !is_hit {
+                    continue;
+                }
             }
+            kept.push(call);
         }
         remove_chatter(&mut kept, hit_ns, self.plan);
         let hit = kept
@@ -370,35 +399,7 @@ impl DebugSession<'_> {
         else {
             return Ok(None);
         };
-        let (named, null) = (&fault.details.named, serde_json::Value::Null);
-        let text = |key: &str| {
-            named
-                .get(key)
-                .and_then(|value| value.as_str())
-                .map(str::to_owned)
-        };
-        let call = named.get("call").unwrap_or(&null);
-        let phase = CallPhase::deserialize(&call["phase"]).unwrap_or(CallPhase::After);
-        let site = call["site"]
-            .as_u64()
-            .filter(|_| phase != CallPhase::After)
-            .map(|site| site as u32);
-        let is_partial = call["syscall"] == CallKind::PartialWrite.name();
-        let site = site.map(|site| {
-            if is_partial {
-                partial_write_site(site)
-            } else {
-                site
-            }
-        });
-        let kind = match (&*fault.name, text("error")) {
-            (_, Some(error)) => StorageFault::Error(error),
-            ("process-kill", _) if is_partial => StorageFault::KillInWrite,
-            ("process-kill", _) => StorageFault::Kill,
-            _ => StorageFault::PowerLoss {
-                is_during: is_partial || matches!(phase, CallPhase::Flush(_)),
-            },
-        };
+        let (kind, phase, site) = classify(&fault);
         let (calls, hit, entries) =
             self.calls_around(node, at_ns, site, matches!(kind, StorageFault::Error(_)))?;
         let mut operations = Vec::from_iter(calls.iter().map(|call| call.operation.clone()));
@@ -415,18 +416,19 @@ impl DebugSession<'_> {
         if !is_on_file && !operations.iter().any(FileOperation::is_lost) {
             return Ok(None);
         }
-        let has_files = |mount: &String| {
-            operations
-                .iter()
-                .any(|it| Path::new(&it.path).starts_with(mount))
+        let mounts = self.mounts(node);
+        let expects_one = |it: &FileOperation| {
+            it.error == Some("EXDEV") || it.action == FileAction::Sync("syncfs")
+        };
+        let separate_mounts = match mounts.len() > 1 && operations.iter().any(expects_one) {
+            true => mounts.clone(),
+            false => Vec::new(),
         };
         let last_change = calls[..hit].iter().rfind(|it| it.operation.is_change());
         let story = CrashStory {
-            mount: self
-                .mounts(node)
-                .into_iter()
-                .find(has_files)
-                .unwrap_or_default(),
+            mount: mounts.first().cloned().unwrap_or_default(),
+            separate_mounts,
+            culprits: None,
             caller: calls.get(hit).and_then(|call| self.caller_of(node, call)),
             is_only_fault: self.outcome.faults.values().sum::<u64>() == 1,
             repeats_check: last_change.is_some_and(|it| self.has_started_check(it.entry.at_ns)),
@@ -435,7 +437,7 @@ impl DebugSession<'_> {
             hit,
             failure: failure.to_owned(),
         };
-        let source = text("source").unwrap_or_default();
+        let source = detail(&fault, "source").unwrap_or_default();
         Ok(Some(ExplainedCrash {
             story,
             node,

@@ -40,7 +40,7 @@ pub(super) enum GuestFile {
 
 /// The parts of a file's status that a program can change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileStamp {
+pub(super) struct GuestFileStamp {
     pub inode: u64,
     pub mode: u32,
     pub owner: u64,
@@ -48,7 +48,7 @@ pub(super) struct FileStamp {
     pub modified: (u64, u64),
 }
 
-impl FileStamp {
+impl GuestFileStamp {
     pub const fn attribute(self, attribute: FileAttribute) -> Option<u64> {
         match attribute {
             FileAttribute::Mode => Some(self.mode as u64),
@@ -251,7 +251,7 @@ impl<'w> GuestCaller<'w> {
         Ok(String::from_utf8_lossy(path).into_owned())
     }
 
-    pub fn stamp(&mut self, file: GuestFile) -> io::Result<FileStamp> {
+    pub fn stamp(&mut self, file: GuestFile) -> io::Result<GuestFileStamp> {
         let buffer = self.buffer;
         match file {
             GuestFile::Open(file) => self.call(Sysno::fstat, &[file, buffer])?,
@@ -271,7 +271,7 @@ impl<'w> GuestCaller<'w> {
         };
         let status = self.get(size_of::<libc::stat>() as u64)?;
         let word = |offset: usize| u64::from_le_bytes(status[offset..].as_chunks().0[0]);
-        Ok(FileStamp {
+        Ok(GuestFileStamp {
             inode: word(offset_of!(libc::stat, st_ino)),
             mode: word(offset_of!(libc::stat, st_mode)) as u32,
             // The group follows the user.
@@ -285,7 +285,7 @@ impl<'w> GuestCaller<'w> {
     }
 
     /// Like [`Self::stamp`], for an absolute path.
-    pub fn stamp_at(&mut self, path: &Path, follows: bool) -> io::Result<FileStamp> {
+    pub fn stamp_at(&mut self, path: &Path, follows: bool) -> io::Result<GuestFileStamp> {
         let name = self.put_path(path.as_os_str().as_bytes())?;
         self.stamp(GuestFile::Named {
             directory: libc::AT_FDCWD as u64,

@@ -11,10 +11,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::guest_calls::GuestCaller;
-use super::native_calls::{CallLog, RequestLog};
+use super::native_calls::{AdapterRequestLog, CallLog};
 use super::node_files::NodeFileSystem;
 use super::store_driver::{StoreAttempt, read_tree};
 use super::{DebugError, DebugSession};
+use crate::crash_test::stubs::STUB;
 use crate::debug::native::{
     HOME_PLACE, NativeCall, NativeFault, NativeMethod, NativeStrike, NativeTest, TRIAL_DIRECTORY,
     TrialTools,
@@ -351,7 +352,7 @@ impl DebugSession<'_> {
             let log = self.timeline.observe(
                 store.node,
                 first.span.clone(),
-                RequestLog::default(),
+                AdapterRequestLog::default(),
                 &mut |_| false,
             )?;
             test.requests = log.get().lines();
@@ -375,7 +376,8 @@ impl DebugSession<'_> {
         let commands = format!(
             "cd {TRIAL_DIRECTORY} && ./busybox tar -x -f tools && ./busybox mkdir applets && \
              ./busybox --install -s applets && export PATH=\"$PWD/bin:$PATH:$PWD/applets\"; \
-             insmod loop.ko; /bin/sh script >&2; echo {TRIAL_ENDED}$? >&2; sleep 9"
+             ./busybox rm -f {STUB}; insmod loop.ko; \
+             /bin/sh script >&2; echo {TRIAL_ENDED}$? >&2; sleep 9"
         );
         // The images of loop devices would fill the node's memory.
         let temporary = store.settings["directory"].as_str().unwrap_or("/tmp");

@@ -123,13 +123,13 @@ impl CallLog {
 
 /// Collects what the driver writes to the adapter, which is its only use of `write` besides its log.
 #[derive(Default)]
-pub(super) struct RequestLog {
+pub(super) struct AdapterRequestLog {
     bytes: Vec<u8>,
     /// The buffers of the writes in progress, by thread.
     writing: BTreeMap<u64, u64>,
 }
 
-impl MachineProbe for RequestLog {
+impl MachineProbe for AdapterRequestLog {
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
         let [file, buffer, ..] = ARGUMENTS.map(|register| thread.regs[register]);
         let (id, result) = (thread.identity.thread, thread.regs[RAX]);
@@ -148,7 +148,7 @@ impl MachineProbe for RequestLog {
     }
 }
 
-impl RequestLog {
+impl AdapterRequestLog {
     /// The requests that were sent whole.
     pub fn lines(&self) -> Vec<Vec<u8>> {
         let lines = self.bytes.split_inclusive(|byte| *byte == b'\n');

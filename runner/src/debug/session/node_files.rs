@@ -363,6 +363,12 @@ impl DebugSession<'_> {
         self.with_files(node, path, list)
     }
 
+    /// The paths in a directory, or none if it cannot be read.
+    pub(crate) fn children(&mut self, node: &str, directory: &Path) -> Vec<PathBuf> {
+        self.with_files(node, directory, |files, path| files.children(path))
+            .unwrap_or_default()
+    }
+
     /// The content of a text file of at most `max_bytes`.
     pub(crate) fn read_text(&mut self, node: &str, path: &Path, max_bytes: u64) -> Option<String> {
         let read = |files: &mut dyn NodeFileSystem, path: &Path| match files.status(path, true)? {

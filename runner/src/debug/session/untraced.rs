@@ -12,7 +12,7 @@ use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::CallKind;
 use syscalls::Sysno;
 
-use super::guest_calls::{FileStamp, GuestCaller};
+use super::guest_calls::{GuestCaller, GuestFileStamp};
 use super::node_files::NodeFileSystem;
 use super::{DebugError, DebugSession};
 use crate::crash_test::may_be_program;
@@ -33,7 +33,7 @@ pub(crate) enum UntracedChange {
     TooManyFiles,
 }
 
-type FileListing = BTreeMap<PathBuf, FileStamp>;
+type FileListing = BTreeMap<PathBuf, GuestFileStamp>;
 
 /// The files that some kinds of operation have hit.
 #[derive(Default)]
@@ -114,8 +114,8 @@ impl TracedChanges {
     fn unexplained_change(
         &self,
         path: &Path,
-        new: FileStamp,
-        old: Option<FileStamp>,
+        new: GuestFileStamp,
+        old: Option<GuestFileStamp>,
     ) -> Option<&'static str> {
         let is_written = self.has_touched(&self.contents, path, new.inode);
         let has_metadata = self.has_touched(&self.metadata, path, new.inode);

@@ -1,7 +1,7 @@
 //! Describes a plan to someone who does not know chaosrun: the promise, the steps and the versions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use serde_json::Value;
@@ -342,15 +342,45 @@ fn file_steps(
         true => format!(", here as on {}", node.name),
         false => String::new(),
     };
-    let steps = paths.iter().take(MAX_FILES).filter_map(|path| {
-        let text = session.read_text(
-            &node.name,
-            Path::new(&format!("{root}{path}")),
-            MAX_FILE_BYTES,
-        )?;
-        Some(TriageStep::new(format!("Create {path}{place}."), text))
-    });
-    steps.collect()
+    let mut steps = Vec::new();
+    for index in 0..MAX_FILES {
+        let Some(path) = paths.get(index).cloned() else {
+            break;
+        };
+        let full_path = PathBuf::from(format!("{root}{path}"));
+        let Some(text) = session.read_text(&node.name, &full_path, MAX_FILE_BYTES) else {
+            continue;
+        };
+        if let Some(directory) = full_path.parent().filter(|_| !settings.is_null()) {
+            for module in named_modules(&path, &text, &session.children(&node.name, directory)) {
+                if !paths.contains(&module) {
+                    paths.push(module);
+                }
+            }
+        }
+        steps.push(TriageStep::new(format!("Create {path}{place}."), text));
+    }
+    steps
+}
+
+/// The paths of the `neighbors` that a script names, as it does to import them.
+fn named_modules(script: &str, text: &str, neighbors: &[PathBuf]) -> Vec<String> {
+    let script = Path::new(script);
+    let words =
+        BTreeSet::from_iter(text.split(|it: char| !it.is_alphanumeric() && !"_-".contains(it)));
+    let is_named = |file: &&PathBuf| {
+        let stem = file.file_stem().and_then(|it| it.to_str());
+        script.extension().is_some()
+            && file.extension() == script.extension()
+            && stem.is_some_and(|it| words.contains(it))
+    };
+    let names = neighbors
+        .iter()
+        .filter(is_named)
+        .filter_map(|it| it.file_name());
+    names
+        .map(|name| script.with_file_name(name).to_string_lossy().into_owned())
+        .collect()
 }
 
 /// The command line of a server on one node, with its variables.

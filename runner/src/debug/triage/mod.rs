@@ -3,6 +3,7 @@
 //! [`OpenRecording::triage`](crate::campaign::OpenRecording::triage) creates one.
 
 mod context;
+mod instructions;
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -32,7 +33,12 @@ pub struct BugReport<'a> {
 impl BugReport<'_> {
     /// Renders the report for an issue tracker.
     #[must_use]
-    pub fn into_markdown(self) -> String {
+    pub fn into_markdown(mut self) -> String {
+        if self.context.script.is_some() {
+            for finding in &mut self.report.findings {
+                instructions::reword(&mut finding.faults.steps, &self.session.outcome().events);
+            }
+        }
         self.render(|triage, context| triage.markdown_with(context))
     }
 
