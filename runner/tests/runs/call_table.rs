@@ -81,3 +81,52 @@ fn only_a_trigger_fails_an_unlock() {
         result.exits(code);
     }
 }
+
+#[test]
+fn injected_errors_give_the_same_results_as_a_disk_that_is_full_or_fails() {
+    let results = |mode: &str, [sync, read]: [&str; 2], more: &str| {
+        let project = Project::new(&format!(
+            r#"scenario test schema=1 {{
+                guest app binary=app {{ args {mode} }}
+                node n1 {{ guest app; disk data size="16MiB" filesystem=ext4 mount="/data" }}
+                ready console=started
+                faults {{
+                    before syscall=sync file="*/synced" {{ {sync} }}
+                    before syscall=sync file="*/mapped" {{ {sync} }}
+                    before syscall=write file="*/durable" {{ {sync} }}
+                    before syscall=read file="*/read" {{ {read} }}
+                    {more}
+                }}
+                properties {{ reachable end console=finished }}
+                run duration="3s"
+            }}"#
+        ));
+        compile(&project, "kernel_errors.c");
+        let console = project.run(&[]).exits(PASSED).file("consoles/n1.log");
+        let console = String::from_utf8(console).unwrap();
+        let lines = console.lines().filter_map(|it| it.split_once("result of "));
+        Vec::from_iter(lines.map(|it| it.1.trim().to_owned()))
+    };
+    let real = results(
+        "real",
+        ["disk-write-error times=1", r#"disk-read-error for="100ms""#],
+        "",
+    );
+    let injected = results(
+        "injected",
+        ["call-error error=EIO", "call-error error=short"],
+        r#"before syscall=write file="*/log" { call-error error=full }"#,
+    );
+    assert_eq!(real, injected);
+    for line in [
+        "sync: -5",
+        "uncached read: 97",
+        "read: 8092",
+        "retry: -28",
+        "cached write: 98",
+        "write to freed space: 8192",
+        "vector: 1088",
+    ] {
+        assert!(real.iter().any(|it| it == line), "{line}: {real:?}");
+    }
+}

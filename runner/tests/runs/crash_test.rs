@@ -1,7 +1,9 @@
 //! `chaosrun crash-test` on classic mistakes, on their corrections, and on real stores.
 
+mod changes;
 mod programs;
 mod promises;
+mod scripts;
 mod untraced;
 
 use std::fs;
@@ -218,7 +220,7 @@ fn only_a_test_that_has_tried_every_fault_at_some_change_passes() {
     saving("safe-commit", &kills).expect(
         PASSED,
         &[
-            "stopped because every fault was tried",
+            "stopped because every planned fault was tried",
             " 0 findings, on 1 of 1",
         ],
     );

@@ -309,3 +309,91 @@ fn a_script_finds_programs_by_relative_paths_unless_it_changes_its_directory() {
     }
     assert!(copies.join("build/app").is_file());
 }
+
+#[test]
+fn sourced_files_and_names_with_spaces_are_copied_also_below_the_output() {
+    let project = Project::new("");
+    add_script(
+        &project,
+        "my save",
+        "#!/bin/sh\n. \"$(dirname \"$0\")/a b/shared code\"\nfor f in \"$HERE\"/lib/*.sh; do . $f; done\n",
+    );
+    build(
+        &project,
+        "mkdir 'a b' lib && echo cmp a b > 'a b/shared code' && echo tac > lib/more.sh",
+    );
+    fs::write(project.path("settings"), "sort a\n").unwrap();
+    let options = [
+        "--run='./my save'",
+        "--check=. ./settings",
+        "--out=.",
+        "--print",
+    ];
+    crash_test(&project, &options).expect(PASSED, &[]);
+    build(
+        &project,
+        "cd input/root && (cd chaosrun-bin; test -L cmp -a -L sort -a -L tac) && \
+         test -f \".$OLDPWD/my save\"",
+    );
+}
+
+#[test]
+#[ignore = "needs Java, Perl and Ruby"]
+fn programs_of_other_runtimes_need_no_further_files() {
+    let java = "import java.nio.file.*; public class Save { \
+                public static void main(String[] a) throws Exception { \
+                Files.writeString(Path.of(\"new\"), \"1\"); \
+                Files.move(Path.of(\"new\"), Path.of(\"state\"), StandardCopyOption.ATOMIC_MOVE); } }";
+    for (name, text, compile, run) in [
+        ("Save.java", java, "javac Save.java", "java Save"),
+        (
+            "save.pl",
+            "use File::Copy; copy('state', 'new'); move('new', 'state');",
+            "true",
+            "perl save.pl",
+        ),
+        (
+            "save.rb",
+            "require 'fileutils'; FileUtils.cp('state', 'new'); File.rename('new', 'state')",
+            "true",
+            "ruby save.rb",
+        ),
+    ] {
+        let project = Project::new("");
+        fs::write(project.path(name), text).unwrap();
+        build(&project, compile);
+        let options = [
+            "--setup=echo 0 > state",
+            "--run",
+            run,
+            "--check=grep . state",
+            "--faults=process-kill",
+        ];
+        crash_test(&project, &options).expect(PASSED, &[]);
+    }
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn a_program_that_only_a_run_or_a_recovery_names_is_copied() {
+    let project = Project::new("");
+    let source =
+        r#"int main(int count) { return 0 * system(count > 1 ? "/bin/sync" : "cp next state"); }"#;
+    fs::write(
+        project.path("save.c"),
+        format!("int system(const char *);\n{source}"),
+    )
+    .unwrap();
+    build(&project, "cc -w -o save save.c");
+    let test = |run, check| {
+        let setup = "--setup=echo 0 > state; echo 1 > next";
+        crash_test(&project, &[setup, run, check, "--faults=process-kill"])
+    };
+    test("--run=echo > log; ./save", "--check=test -s state")
+        .expect(PROPERTY_FAILED, &["the programs also start cp"]);
+    test(
+        "--run=echo > log",
+        "--check=test -s log || ./save again; test -s state",
+    )
+    .expect(PASSED, &["the programs also start sync"]);
+}

@@ -1,4 +1,4 @@
-// Writes a file in the working directory in a way that is not traced. The argument is `aio` or `chroot`.
+// Writes a file in the working directory without naming its path. The argument is `aio` or `chroot`.
 #include <fcntl.h>
 #include <linux/aio_abi.h>
 #include <string.h>

@@ -38,113 +38,20 @@ fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
 }
 
 #[test]
-#[ignore = "merge: boots images of the host's programs"]
-fn a_name_that_leads_to_the_disk_only_in_some_timelines_is_inconclusive() {
-    for (run, check, text) in [
-        (
-            "ln -s /data/a /tmp/a; echo > b; rm /tmp/a",
-            "echo > /tmp/a",
-            "sh changes through `/tmp/a`",
-        ),
-        (
-            "echo > a",
-            "if test -s a; then exec 7>/dev/null; else exec 7>a; fi; sh -c 'echo >&7'",
-            "sh changes through a passed descriptor",
-        ),
-    ] {
-        crash_test(
-            &Project::new(""),
-            &["--run", run, "--check", check, "--faults=process-kill"],
-        )
-        .expect(INCONCLUSIVE, &[text]);
-    }
-}
-
-#[test]
-#[ignore = "merge: boots images of the host's programs"]
-fn a_change_that_is_not_traced_to_the_disk_is_inconclusive() {
-    for (run, code, text) in [
-        (
-            "echo > /tmp/link/b",
-            INCONCLUSIVE,
-            "sh changes through `/tmp/link/b`",
-        ),
-        (
-            "rm /tmp/link/a",
-            INCONCLUSIVE,
-            "rm changes through `/tmp/link/a`",
-        ),
-        (
-            "sh -c 'echo >&7' 7>b",
-            INCONCLUSIVE,
-            "sh changes through a passed descriptor",
-        ),
-        (
-            "exec 7>b; sh -c 'echo; echo; echo >&7'",
-            INCONCLUSIVE,
-            "sh changes through a passed descriptor",
-        ),
-        (
-            "rm /proc/self/cwd/a",
-            INCONCLUSIVE,
-            "rm changes through `/proc/self/cwd/a`",
-        ),
-        (
-            "echo | cat /tmp/link/a - > /tmp/b; echo done",
-            PASSED,
-            "0 findings",
-        ),
-    ] {
-        let run = format!("--run=ln -s /data /tmp/link; echo > a; {run}");
-        crash_test(
-            &Project::new(""),
-            &[SETUP, &run, "--check", CHECK, "--faults=process-kill"],
-        )
-        .expect(code, &[text]);
-    }
-}
-
-#[test]
-#[ignore = "merge: boots images of the host's programs"]
-fn an_untraced_change_that_only_recovery_makes_is_inconclusive() {
-    for (repair, code, text) in [
-        (
-            "ln -sf /data/a /tmp/a; echo > /tmp/a",
-            INCONCLUSIVE,
-            "sh changes through `/tmp/a`",
-        ),
-        (
-            "sh -c 'echo >&7' 7>a",
-            INCONCLUSIVE,
-            "sh changes through a passed descriptor",
-        ),
-        ("mv a /tmp/a; echo > a", PASSED, "0 findings"),
-    ] {
-        let check = format!("--check={CHECK} || exit; test -s a || {{ {repair}; }}");
-        crash_test(
-            &Project::new(""),
-            &[SETUP, "--run=echo > a", &check, "--faults=process-kill"],
-        )
-        .expect(code, &[text]);
-    }
-}
-
-#[test]
-#[ignore = "merge: boots images of the host's programs"]
-fn linux_aio_and_chroot_are_inconclusive() {
+#[ignore = "merge: boots an image of the host's programs"]
+fn linux_aio_is_inconclusive() {
     let project = Project::new("");
     fs::write(project.path("untraced.c"), include_str!("untraced.c")).unwrap();
     build(&project, "cc -o untraced untraced.c");
-    for (run, text) in [
-        ("--run=./untraced aio", "the asynchronous I/O of untraced"),
-        (
-            "--run=./untraced chroot",
-            "untraced changes through `/file`",
-        ),
-    ] {
-        crash_test(&project, &[run, "--check=true", "--faults=process-kill"])
-            .expect(INCONCLUSIVE, &[text]);
-    }
+    crash_test(
+        &project,
+        &[
+            "--run=./untraced aio",
+            "--check=true",
+            "--faults=process-kill",
+        ],
+    )
+    .expect(INCONCLUSIVE, &["the asynchronous I/O of untraced"]);
 }
 
 #[test]

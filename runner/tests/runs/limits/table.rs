@@ -307,6 +307,16 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "DRIVER_DISK_BYTES",
     ),
     (
+        "files that a crash test compares with its traced operations",
+        "src/debug/session/untraced.rs",
+        "MAX_FILES",
+    ),
+    (
+        "files in a script of `triage`",
+        "src/debug/session/store_driver.rs",
+        "MAX_BYTES",
+    ),
+    (
         "contexts of call sites in a crash test",
         "simulator/src/run/call_sites.rs",
         "MAX_SITES",
