@@ -182,7 +182,7 @@ pub struct FileDetails {
     pub offset: u64,
 }
 
-/// The properties of a call that decide which errors Linux could return from it.
+/// The properties of a call that decide which faults fit it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct CallTraits {
@@ -194,6 +194,8 @@ pub struct CallTraits {
     pub opens: bool,
     /// Whether it is a write that also syncs its data.
     pub syncs_write: bool,
+    /// For a trapped partial write, the time since it began. A trap must be armed before that.
+    pub elapsed_ns: u64,
 }
 
 /// A call that was observed or trapped.

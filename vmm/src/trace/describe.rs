@@ -139,6 +139,9 @@ impl<'a> CallDescriber<'a> {
         let [on_file, mut on_socket] = kinds(number, thread, model);
         let subject = match object(number, model) {
             CallObject::Everything => None,
+            CallObject::Mapping if number == Sysno::madvise => {
+                Some(self.mapping(thread.argument(0))?)
+            }
             CallObject::Mapping => self.mapping(thread.argument(0)),
             CallObject::Descriptor(index) => Some(self.descriptor(index)?),
             CallObject::Path { directory, name } => {
@@ -212,7 +215,7 @@ fn traits(number: Sysno, thread: ThreadView<'_>, described: &DescribedCall) -> C
             .is_some_and(|it| it.middle().is_some()),
         needs_space,
         opens,
-        syncs_write: false,
+        ..CallTraits::default()
     }
 }
 
@@ -223,6 +226,7 @@ fn freed_bytes(number: Sysno, thread: ThreadView<'_>, described: &DescribedCall)
         CallKind::Create if open_flags(number, thread).is_some_and(|it| it & O_TRUNC != 0) => {
             allocated
         }
+        CallKind::Truncate if number == Sysno::madvise => allocated.min(thread.argument(1)),
         CallKind::Truncate if number != Sysno::fallocate => {
             allocated.saturating_sub(thread.argument(1))
         }

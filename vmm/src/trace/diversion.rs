@@ -33,8 +33,15 @@ pub(super) struct Replacement {
     errno: Option<u16>,
     /// Whether the disk fails its first write meanwhile.
     fails_write: bool,
-    /// The partial write to report afterwards, with the path that opened its file.
-    pub partial_write: Option<(TracedCall, Option<String>)>,
+    pub partial_write: Option<PartialWrite>,
+}
+
+/// A write to report once its first half is done.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct PartialWrite {
+    pub call: TracedCall,
+    pub opened_as: Option<String>,
+    pub began: VirtTime,
 }
 
 impl Replacement {

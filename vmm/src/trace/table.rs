@@ -21,6 +21,9 @@ const O_NOFOLLOW: u64 = 0x2_0000;
 const O_EXCL: u64 = 0x80;
 const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 const MS_BIND: u64 = 0x1000;
+const MADV_REMOVE: u32 = 9;
+/// FS_IOC_SETFLAGS and FS_IOC_FSSETXATTR.
+const FLAG_REQUESTS: [u32; 2] = [0x4008_6602, 0x401c_5820];
 /// FICLONE and FICLONERANGE.
 const CLONE_REQUESTS: [u32; 2] = [0x4004_9409, 0x4020_940d];
 
@@ -95,6 +98,9 @@ fn rarer_kind(number: Sysno, thread: ThreadView<'_>) -> Option<CallKind> {
     Some(match number {
         open | openat | openat2 => CallKind::Open,
         mknod | mknodat => CallKind::Create,
+        getdents | getdents64 => CallKind::Read,
+        madvise if thread.argument(2) as u32 == MADV_REMOVE => CallKind::Truncate,
+        ioctl if FLAG_REQUESTS.contains(&(thread.argument(1) as u32)) => CallKind::Metadata,
         ioctl if CLONE_REQUESTS.contains(&(thread.argument(1) as u32)) => CallKind::Write,
         chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat => {
             CallKind::Metadata
@@ -152,6 +158,7 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
     let path = |directory, name| CallObject::Path { directory, name };
     match number {
         msync if model.has(ModelRule::MoreTracedCalls) => CallObject::Mapping,
+        madvise => CallObject::Mapping,
         sync | msync => CallObject::Everything,
         unlink | rmdir | truncate | open | creat | mkdir => path(None, 0),
         mknod | chmod | chown | lchown | utime | utimes => path(None, 0),

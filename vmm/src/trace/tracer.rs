@@ -13,7 +13,7 @@ use syscalls::x86_64::Sysno;
 
 use super::describe::DescribedCall;
 use super::diversion::{
-    CallOrigin, Diversions, ErrorOptions, Replacement, StoppedCaller, load_call,
+    CallOrigin, Diversions, ErrorOptions, PartialWrite, Replacement, StoppedCaller, load_call,
 };
 use super::edges::EdgeTracer;
 use super::stores::StoreTracer;
@@ -142,6 +142,11 @@ impl SyscallTracer {
             identity.details.inode = described.state.inode;
             if described.call.kind == CallKind::Rename {
                 identity.details.source = self.tasks.source_path(number, thread);
+            }
+            if number == Sysno::madvise
+                && let Some((_, details)) = self.tasks.describe_store(thread, thread.argument(0))
+            {
+                identity.details = details;
             }
             identity.call = Some(described.call);
         }
@@ -277,7 +282,11 @@ impl SyscallTracer {
             return None;
         }
         let mut replacement = Replacement::of(cut.calls);
-        replacement.partial_write = Some((write.call.clone(), opened_as.map(str::to_owned)));
+        replacement.partial_write = Some(PartialWrite {
+            call: write.call.clone(),
+            opened_as: opened_as.map(str::to_owned),
+            began: now,
+        });
         Some(replacement)
     }
 
@@ -307,12 +316,11 @@ impl SyscallTracer {
             return false;
         }
         let replacement = self.diversions.finish_replacement(user);
-        if let Some((call, opened_as)) = replacement.and_then(|it| it.partial_write) {
+        if let Some(partial) = replacement.and_then(|it| it.partial_write) {
             self.pending.remove(&key);
-            let write = DescribedCall {
-                opened_as: opened_as.map(Arc::from),
-                ..call.into()
-            };
+            let mut write = DescribedCall::from(partial.call);
+            write.opened_as = partial.opened_as.map(Arc::from);
+            write.traits.elapsed_ns = now().0.saturating_sub(partial.began.0);
             self.report(
                 write,
                 CallPhase::Before,

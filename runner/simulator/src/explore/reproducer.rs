@@ -120,7 +120,11 @@ impl ScheduledFault {
                     step.fault = step.fault.clone().lasting(lasted_ns);
                 }
             } else if fault.is_start() {
-                let ahead_ns = FaultCall::of(fault).map_or(0, |_| TRAP_STOP_NS + ARM_AHEAD_NS);
+                let ahead_ns = FaultCall::of(fault).map_or(0, |call| {
+                    call.elapsed_ns
+                        .unwrap_or(0)
+                        .saturating_add(TRAP_STOP_NS + ARM_AHEAD_NS)
+                });
                 faults.push(Self::at(at_ns.saturating_sub(ahead_ns), fault.clone()));
             } else if may_end_early(fault)
                 && let Some(ns) = fault

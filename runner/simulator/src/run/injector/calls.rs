@@ -89,6 +89,9 @@ pub(crate) struct FaultCall {
     /// Set only by the minimizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nth: Option<u64>,
+    /// How long a partial write had been in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub elapsed_ns: Option<u64>,
 }
 
 impl FaultCall {
@@ -418,7 +421,11 @@ impl FaultInjector<'_> {
     /// Adds the trapped call, if there is one, to the event of a fault that starts.
     pub(super) fn note_trapped_call(&mut self, fault: &mut InjectedFault) {
         if let Some(CallEvent {
-            node, call, phase, ..
+            node,
+            call,
+            phase,
+            traits,
+            ..
         }) = &self.calls.trapped
         {
             self.calls.injected = true;
@@ -431,6 +438,7 @@ impl FaultInjector<'_> {
                 port: call.port,
                 site: Some(call.site),
                 nth: None,
+                elapsed_ns: Some(traits.elapsed_ns).filter(|ns| *ns > 0),
             };
             call.store_in(fault);
         }
