@@ -392,7 +392,11 @@ impl ProgramCollector {
         } else if has_extension(path, &node::EXTENSIONS) || names("node") {
             self.node_scripts.push(path.to_owned());
         }
-        for (language, extensions) in [("perl", &["pl", "pm"][..]), ("ruby", &["rb"])] {
+        for (language, extensions) in [
+            ("perl", &["pl", "pm"][..]),
+            ("ruby", &["rb"]),
+            ("python", &["py"]),
+        ] {
             if is_own && (has_extension(path, extensions) || names(language)) {
                 for module in runtimes::neighbors(path, extensions) {
                     self.root.add(&module, &|_| false)?;
@@ -509,7 +513,12 @@ impl ProgramCollector {
             let list = std::env::var("CLASSPATH").unwrap_or_else(|_| ".".to_owned());
             variables.push(("CLASSPATH", self.add_class_path(&list)?));
         }
-        self.root.add_libraries()?;
+        // The names of a program's imports are near its start.
+        let imports_iconv = |file: &PathBuf| {
+            memchr::memmem::find(&start_of(file, 1 << 20), b"\0iconv_open\0").is_some()
+        };
+        self.root
+            .add_libraries(self.own_files.iter().any(imports_iconv))?;
         stubs::add(&self.root).map_err(CrashTestError::at(Path::new(stubs::STUB)))?;
         let etc = self.root.place(Path::new("/etc"));
         for (name, text) in [

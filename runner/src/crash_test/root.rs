@@ -129,7 +129,7 @@ impl StagedRoot {
     }
 
     /// Copies the libraries of all programs so far, as the host's loader finds them.
-    pub fn add_libraries(&mut self) -> Result<(), CrashTestError> {
+    pub fn add_libraries(&mut self, converts_text: bool) -> Result<(), CrashTestError> {
         for programs in std::mem::take(&mut self.programs).chunks(200) {
             // It fails for static programs, and still lists the others.
             let listing = Command::new("ldd")
@@ -146,6 +146,23 @@ impl StagedRoot {
                 }
             }
         }
+        self.add_late_libraries(converts_text)?;
         self.add(Path::new("/etc/ld.so.cache"), &|_| false)
+    }
+
+    /// Copies what glibc loads only when it is first needed: the unwinder, and the modules of `iconv`.
+    fn add_late_libraries(&mut self, converts_text: bool) -> Result<(), CrashTestError> {
+        let Some(glibc) = self
+            .paths()
+            .find(|it| it.ends_with("libc.so.6"))
+            .map(Path::to_owned)
+        else {
+            return Ok(());
+        };
+        self.add(&glibc.with_file_name("libgcc_s.so.1"), &|_| false)?;
+        match converts_text {
+            true => self.add(&glibc.with_file_name("gconv"), &|_| false),
+            false => Ok(()),
+        }
     }
 }

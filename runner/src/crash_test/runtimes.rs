@@ -75,7 +75,7 @@ pub(super) fn add(root: &mut StagedRoot, program: &Path) -> Result<(), CrashTest
         .try_for_each(|it| root.add(it, &is_unused))
 }
 
-/// The files beside a Perl or Ruby script, and in the `lib` of its project, that it may load.
+/// The files beside a script, and in the `lib` of a Perl or Ruby project, that it may load.
 pub(super) fn neighbors(script: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let directory = script.parent().unwrap_or(script);
     let files = directory
@@ -93,7 +93,7 @@ pub(super) fn neighbors(script: &Path, extensions: &[&str]) -> Vec<PathBuf> {
         .filter(|_| directory.ends_with("bin") || directory.ends_with("exe"));
     // That of `/usr/bin` is the system's.
     let library = Some(project.unwrap_or(directory).join("lib"))
-        .filter(|it| it.is_dir() && !script.starts_with("/usr"));
+        .filter(|it| it.is_dir() && !script.starts_with("/usr") && extensions != ["py"]);
     modules.chain(library).collect()
 }
 
