@@ -101,6 +101,7 @@ const REWRITER: &str = r#"
 int main(void) {
     char text[64];
     int empty = open("k0", O_RDONLY), data = open("k1", O_RDONLY), length = 0;
+    if (empty < 0 || data < 0) return 1;
     for (int turn = 0; turn < 200; turn++) {
         int count = read(turn == 100 ? data : empty, text + length, 8);
         if (count < 0) ON_ERROR;

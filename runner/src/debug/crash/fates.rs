@@ -49,7 +49,7 @@ fn fate(
     index: usize,
     files: &SurvivingFiles,
 ) -> Option<OperationFate> {
-    use FileAction::{Create, Metadata, Remove, Rename, Sync, Truncate};
+    use FileAction::{Create, Metadata, Remove, Rename, Space, Sync, Truncate};
     use OperationFate::{Kept, Lost};
     let own = Some(&operations[index]).filter(|own| own.is_change())?;
     let (handle, later) = (
@@ -89,6 +89,14 @@ fn fate(
             size => (Some(size) == own.old_size && !later.clone().any(|it| it.has_file_of(own)))
                 .then_some(Lost),
         },
+        Space {
+            change: SpaceChange::Collapse | SpaceChange::Insert,
+            ..
+        } => {
+            let is_last = !later.clone().any(|it| it.has_file_of(own));
+            let has_old_size = *files.sizes.get(handle)? == own.old_size?;
+            is_last.then_some(if has_old_size { Lost } else { Kept })
+        }
         Metadata(attribute, value) => {
             let is_same =
                 |it: &FileOperation| matches!(it.action, Metadata(other, _) if other == *attribute);

@@ -71,6 +71,7 @@ pub(crate) enum FileAttribute {
     Owner,
     Times,
     Extended,
+    Flags,
 }
 
 /// How a write or a rename was made.

@@ -16,6 +16,7 @@ impl FileAttribute {
             Self::Owner => "owner",
             Self::Times => "times",
             Self::Extended => "extended attributes",
+            Self::Flags => "flags",
         }
     }
 }

@@ -60,6 +60,7 @@ impl CrashStory {
             FileAction::Metadata(FileAttribute::Owner, _) => ("chown", name),
             FileAction::Metadata(FileAttribute::Times, _) => ("utime", name),
             FileAction::Metadata(FileAttribute::Extended, _) => ("xattr", name),
+            FileAction::Metadata(FileAttribute::Flags, _) => ("chattr", name),
             FileAction::Open => ("open", name),
             FileAction::Write { offset, length, .. } => {
                 let place = offset

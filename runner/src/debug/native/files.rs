@@ -30,6 +30,8 @@ pub(crate) struct GuestEntry {
     pub path: String,
     pub mode: u32,
     pub owner: (u32, u32),
+    /// Seconds and nanoseconds.
+    pub modified: (u64, u64),
     pub kind: GuestEntryKind,
 }
 
@@ -39,6 +41,7 @@ impl GuestEntry {
             path,
             mode: 0o644,
             owner: (0, 0),
+            modified: (0, 0),
             kind: GuestEntryKind::File(content.into()),
         }
     }
@@ -104,6 +107,20 @@ pub(super) fn quote(text: &str) -> String {
     format!("'{}'", inert(text).replace('\'', r"'\''"))
 }
 
+/// Gives the next entry its time in nanoseconds. BusyBox rejects the nameless header of the tar crate.
+fn append_exact_time(
+    archive: &mut tar::Builder<impl Write>,
+    (seconds, nanoseconds): (u64, u64),
+) -> io::Result<()> {
+    // A record starts with its own length, which has two digits.
+    let rest = format!(" mtime={seconds}.{nanoseconds:09}\n");
+    let record = format!("{}{rest}", rest.len() + 2);
+    let mut header = tar::Header::new_ustar();
+    header.set_entry_type(tar::EntryType::XHeader);
+    header.set_size(record.len() as u64);
+    archive.append_data(&mut header, "time", record.as_bytes())
+}
+
 fn archive(entries: &[GuestEntry]) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for entry in entries {
@@ -112,6 +129,8 @@ fn archive(entries: &[GuestEntry]) -> io::Result<Vec<u8>> {
         header.set_uid(entry.owner.0.into());
         header.set_gid(entry.owner.1.into());
         header.set_size(0);
+        header.set_mtime(entry.modified.0);
+        append_exact_time(&mut archive, entry.modified)?;
         match &entry.kind {
             GuestEntryKind::Directory => {
                 header.set_entry_type(tar::EntryType::Directory);

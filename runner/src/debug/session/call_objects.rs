@@ -158,7 +158,7 @@ impl FileCall {
     }
 }
 
-/// A store has no call to take the place of, so its file is found by its path.
+/// A change through a mapping has no descriptor, so its file is found by its path.
 fn identify_store(caller: &mut GuestCaller<'_>, operation: &mut FileOperation) -> io::Result<bool> {
     let size = caller.status(Path::new(&operation.path), true)?.1;
     if let FileAction::Write {
@@ -186,10 +186,12 @@ impl DebugSession<'_> {
         }
         self.timeline.go_to(call.entry.at_ns)?;
         Ok(self.timeline.with_scratch_world(|world| {
-            let is_change = match call.operation.form {
-                OperationForm::Mapped => GuestCaller::spawn(world, node)
+            let uses_mapping =
+                call.operation.form == OperationForm::Mapped || call.number == Sysno::madvise;
+            let is_change = match uses_mapping {
+                true => GuestCaller::spawn(world, node)
                     .and_then(|mut caller| identify_store(&mut caller, &mut call.operation)),
-                _ => GuestCaller::attach(world, node, Some(call.entry.thread))
+                false => GuestCaller::attach(world, node, Some(call.entry.thread))
                     .with_buffer()
                     .and_then(|mut caller| call.identify(&mut caller)),
             };

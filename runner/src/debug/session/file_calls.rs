@@ -81,13 +81,14 @@ const fn attribute_of(number: Sysno) -> FileAttribute {
         chmod | fchmod | fchmodat | fchmodat2 => FileAttribute::Mode,
         chown | fchown | lchown | fchownat => FileAttribute::Owner,
         utime | utimes | futimesat | utimensat => FileAttribute::Times,
+        ioctl => FileAttribute::Flags,
         _ => FileAttribute::Extended,
     }
 }
 
-const fn form_of(number: Sysno, arguments: &[u64; 6]) -> OperationForm {
+fn form_of(kind: CallKind, number: Sysno, arguments: &[u64; 6]) -> OperationForm {
     match number {
-        Sysno::ioctl => OperationForm::Cloned,
+        Sysno::ioctl if kind == CallKind::Write => OperationForm::Cloned,
         Sysno::renameat2 if arguments[4] as u32 & libc::RENAME_EXCHANGE != 0 => {
             OperationForm::Exchange
         }
@@ -114,6 +115,11 @@ fn action_of(
         CallKind::Fsync | CallKind::Fdatasync | CallKind::Sync => FileAction::Sync(number.name()),
         CallKind::Create => FileAction::Create,
         CallKind::Truncate if number == Sysno::fallocate => allocation(arguments),
+        CallKind::Truncate if number == Sysno::madvise => FileAction::Space {
+            change: SpaceChange::Punch,
+            offset: thread.identity.details.offset,
+            length: arguments[1],
+        },
         CallKind::Metadata => FileAction::Metadata(attribute_of(number), None),
         CallKind::Open => FileAction::Open,
         CallKind::Truncate => FileAction::Truncate(arguments[1]),
@@ -285,7 +291,7 @@ impl FileCallProbe {
                     return None;
                 }
                 Some(FileOperation {
-                    form: form_of(number, arguments),
+                    form: form_of(call.kind, number, arguments),
                     ..FileOperation::new(action, call.file.as_deref().unwrap_or_default())
                 })
             }

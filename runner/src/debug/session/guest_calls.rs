@@ -53,7 +53,7 @@ impl GuestFileStamp {
         match attribute {
             FileAttribute::Mode => Some(self.mode as u64),
             FileAttribute::Owner => Some(self.owner),
-            FileAttribute::Times | FileAttribute::Extended => None,
+            FileAttribute::Times | FileAttribute::Extended | FileAttribute::Flags => None,
         }
     }
 

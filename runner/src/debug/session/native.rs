@@ -28,6 +28,7 @@ use crate::plan::workload::{IDLE_PROGRAM, STORE_EVENT};
 /// The limits on one trial.
 const TRIAL_NS: u64 = 1_800_000_000_000;
 const TRIAL_INSTRUCTIONS: u64 = 60_000_000_000;
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
 const TRIAL_ENDED: &str = "the trial has ended with ";
 /// A real machine may be busy, and strace slows programs down.
 const TIMEOUT_FACTOR: u64 = 2;
@@ -166,8 +167,24 @@ fn methods(fault: &InjectedFault, call: Option<NativeCall>) -> Vec<NativeMethod>
     }
 }
 
-/// Runs the world until the trial has printed its exit code.
-fn exit_code_of_trial(world: &mut World, node: usize) -> io::Result<Option<u8>> {
+/// Whether the `output` of a trial has most words of a `symptom`. Paths and numbers differ between runs.
+fn shows_symptom(output: &str, symptom: &str) -> bool {
+    let is_stable = |word: &&str| !word.contains(|it: char| it == '/' || it.is_ascii_digit());
+    let words = Vec::from_iter(symptom.split_whitespace().filter(is_stable));
+    let after_fault = output.rsplit_once("REPRODUCED").map_or("", |it| it.1);
+    3 * words
+        .iter()
+        .filter(|word| after_fault.contains(**word))
+        .count()
+        >= 2 * words.len()
+}
+
+/// Runs the world until the trial has printed its exit code. Its other lines go to `output`.
+fn exit_code_of_trial(
+    world: &mut World,
+    node: usize,
+    output: &mut String,
+) -> io::Result<Option<u8>> {
     let (deadline, start, mut console) =
         (world.now().after(TRIAL_NS), world.executed(), Vec::new());
     while world.now() < deadline && world.executed() - start < TRIAL_INSTRUCTIONS {
@@ -190,6 +207,9 @@ fn exit_code_of_trial(world: &mut World, node: usize) -> io::Result<Option<u8>> 
             tracing::debug!(line = line.trim_end(), "trial of a script");
             if let Some((_, code)) = line.split_once(TRIAL_ENDED) {
                 return Ok(code.trim().parse().ok());
+            }
+            if output.len() < MAX_OUTPUT_BYTES {
+                *output += &line;
             }
         }
     }
@@ -387,6 +407,7 @@ impl DebugSession<'_> {
             format!("WORK_DIRECTORY={temporary}"),
             "HAS_OWN_MOUNTS=1".to_owned(),
         ];
+        let mut output = String::new();
         let code = self.before_attempt(node, first, |world, thread| {
             let mut caller = GuestCaller::attach(world, node, Some(thread)).with_buffer()?;
             let directory = caller.put_path(TRIAL_DIRECTORY.as_bytes())?;
@@ -402,10 +423,15 @@ impl DebugSession<'_> {
                 &[&busybox, "sh", "-c", &commands],
                 &env.each_ref().map(String::as_str),
             )?;
-            exit_code_of_trial(world, node)
+            exit_code_of_trial(world, node, &mut output)
         });
-        code.inspect_err(|error| tracing::warn!(%error, "no trial"))
-            .is_ok_and(|code| code == Some(1))
+        let code = code.inspect_err(|error| tracing::warn!(%error, "no trial"));
+        // The script of an adapter has a check of its own.
+        let symptom = self
+            .last_words_of_failure()
+            .filter(|_| store.settings["check"].is_string());
+        code.is_ok_and(|code| code == Some(1))
+            && symptom.is_none_or(|it| shows_symptom(&output, &it))
     }
 
     /// The first script that works in a guest. If none does, or without `tools`, it is the likeliest one.
@@ -439,4 +465,11 @@ impl DebugSession<'_> {
         }
         Ok(likeliest)
     }
+}
+
+#[test]
+fn a_trial_with_another_symptom_has_not_worked() {
+    let output = "half\nREPRODUCED. The check fails\n    cat: /a/7/state: No such file\n";
+    assert!(shows_symptom(output, "cat: /data/state: No such file"));
+    assert!(!shows_symptom(output, "half update"));
 }

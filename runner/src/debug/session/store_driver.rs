@@ -51,6 +51,7 @@ pub(super) fn read_tree(caller: &mut GuestCaller<'_>, top: &Path) -> io::Result<
             path: path.to_string_lossy().into_owned(),
             mode: stamp.mode,
             owner: (stamp.owner as u32, (stamp.owner >> 32) as u32),
+            modified: stamp.modified,
             kind,
         });
     }
@@ -80,6 +81,25 @@ impl DebugSession<'_> {
             }
         }
         attempts
+    }
+
+    /// The last line that the failed attempt has printed.
+    pub(super) fn last_words_of_failure(&self) -> Option<String> {
+        let failure_ns = self.failure_ns()?;
+        let earlier = self
+            .outcome
+            .events
+            .iter()
+            .filter(|it| it.vtime_ns <= failure_ns);
+        let output = earlier.rev().find_map(|event| match &event.kind {
+            RunEventKind::Guest { name, details }
+                if name == STORE_EVENT && details["step"] == "failed" =>
+            {
+                details["output"].as_str()
+            }
+            _ => None,
+        })?;
+        output.trim().lines().next_back().map(str::to_owned)
     }
 
     /// Calls `work` on a copy of the world in which the driver's thread is about to start an attempt.

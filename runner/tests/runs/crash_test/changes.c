@@ -1,10 +1,13 @@
 // Small updates of the file `state`, which starts as three pages of `a`: changes WAY [safely]
 // Each makes one mistake, unless it has the second argument.
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/fs.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/xattr.h>
@@ -74,6 +77,20 @@ static int punch(int state) {
            fallocate(state, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, 4096) || write(state, data, 1) != 1;
 }
 
+static int remove_pages(int state) {
+    int flags = 0;
+    char *mapped = mmap(NULL, SIZE, PROT_WRITE, MAP_SHARED, state, 0);
+    return ioctl(state, FS_IOC_GETFLAGS, &flags) || ioctl(state, FS_IOC_SETFLAGS, &flags) ||
+           madvise(mapped, 4096, MADV_REMOVE) || write(state, "a", 1) != 1;
+}
+
+// Takes the directory for empty if it cannot be read.
+static int list(int state) {
+    DIR *directory = opendir(".");
+    if (!directory || state < 0) return 1;
+    return readdir(directory) ? write(state, "a", 1) != 1 : is_safe ? 1 : replace(0);
+}
+
 // The kernel stores to the mapping, so no instruction of the program does.
 static int read_into_mapping(int state) {
     char *mapped = mmap(NULL, SIZE, PROT_WRITE, MAP_SHARED, state, 0);
@@ -96,6 +113,7 @@ int main(int count, char **arguments) {
     } ways[] = {
         {"mode", change_mode},    {"store", store},   {"overwrite", overwrite},    {"copy", copy},
         {"open", open_or_create}, {"append", append}, {"exchange", exchange}, {"punch", punch},
+        {"remove", remove_pages}, {"list", list},
         {"kernel", read_into_mapping}, {"check", check},
     };
     is_safe = count > 2;

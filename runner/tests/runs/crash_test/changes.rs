@@ -46,7 +46,10 @@ fn a_kill_ends_a_write_between_two_pages() {
     assert_only_the_mistake_fails(
         "overwrite",
         KILLS,
-        &["killed in the middle of the write to `state`"],
+        &[
+            "killed in the middle of the write to `state`",
+            "minimal fault schedule",
+        ],
     );
 }
 
@@ -58,6 +61,12 @@ fn a_read_ends_early() {
         ERRORS,
         &["Only a part was returned", "That is rare"],
     );
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn a_read_of_a_directory_fails() {
+    assert_only_the_mistake_fails("list", ERRORS, &["EIO was returned by a read of `/data`"]);
 }
 
 #[test]
@@ -81,6 +90,10 @@ fn the_retry_of_a_short_write_fails() {
 fn rarer_changes_have_their_own_names() {
     let project = Project::new("");
     changing(&project, "exchange", KILLS).expect(PROPERTY_FAILED, &["exchange state ↔ other"]);
+    changing(&project, "remove", KILLS).expect(
+        PROPERTY_FAILED,
+        &["chattr state punch state, 4,096 bytes at 0"],
+    );
     changing(&project, "punch", KILLS).expect(
         PROPERTY_FAILED,
         &["utime state xattr state chown state punch state, 4,096 bytes at 0"],

@@ -397,3 +397,25 @@ fn a_program_that_only_a_run_or_a_recovery_names_is_copied() {
     )
     .expect(PASSED, &["the programs also start sync"]);
 }
+
+#[test]
+fn what_only_a_recovery_may_load_is_copied() {
+    let project = Project::new("");
+    let source =
+        "#include <iconv.h>\nint main(void) { return !iconv_open(\"UTF-16\", \"UTF-8\"); }";
+    fs::write(project.path("save.c"), source).unwrap();
+    build(&project, "cc -o save save.c && touch check.py lazy.py");
+    let options = [
+        "--run=./save",
+        "--check=cat check.py",
+        "--out=out",
+        "--print",
+    ];
+    crash_test(&project, &options).expect(PASSED, &[]);
+    for name in ["libgcc_s.so.1", "UTF-16.so", "lazy.py"] {
+        build(
+            &project,
+            &format!("find out/input/ -name {name} | grep -q ."),
+        );
+    }
+}
