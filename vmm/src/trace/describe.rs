@@ -108,6 +108,9 @@ impl<'a> CallDescriber<'a> {
             OpenFile::new(self.process.path(thread, directory, name), 0),
             |kernel| {
                 let directory = directory.map_or(AT_FDCWD as u64, |index| thread.argument(index));
+                if thread.is_path_absent(thread.argument(name)) {
+                    return None;
+                }
                 kernel.resolve(directory, &thread.path(thread.argument(name)), follows)
             },
         )
@@ -309,6 +312,28 @@ impl TaskTable {
             describer.call(CallKind::Store, Some(&subject.file), None, context),
             details,
         ))
+    }
+
+    /// The address of a path that a change needs, if it cannot be read before the kernel has paged it in.
+    pub fn absent_path(
+        &mut self,
+        number: Sysno,
+        kind: CallKind,
+        thread: ThreadView<'_>,
+    ) -> Option<u64> {
+        let CallObject::Path { name, .. } = object(number, self.model) else {
+            return None;
+        };
+        if !kind.is_change() {
+            return None;
+        }
+        self.describer(thread)?.kernel?;
+        let old_name = (kind == CallKind::Rename).then(|| source(number).1);
+        let mut addresses = [name]
+            .into_iter()
+            .chain(old_name)
+            .map(|index| thread.argument(index));
+        addresses.find(|address| thread.is_path_absent(*address))
     }
 
     /// The old path of a rename or link.

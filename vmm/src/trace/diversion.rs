@@ -17,6 +17,7 @@ const SYSCALL_BYTES: u64 = 2;
 /// The flags with which `sync_file_range` writes pages and waits for them, without a journal commit.
 const WRITE_AND_WAIT: u64 = 7;
 const EIO: u16 = 5;
+const EFAULT: i64 = 14;
 const ENOSPC: u16 = 28;
 /// The space that a call without data is taken to need.
 const BLOCK_BYTES: u64 = 4096;
@@ -74,6 +75,8 @@ enum DivertedCall {
     },
     /// The thread is about to make the original call, which has been observed already.
     Restarting,
+    /// It waits while `access` pages in one of its paths.
+    PagingIn { rip: u64, call: RawCall },
     Replaced {
         rip: u64,
         arguments: [u64; 6],
@@ -269,6 +272,31 @@ impl Diversions {
             user.rip = rip.wrapping_sub(SYSCALL_BYTES);
             self.calls.insert(key, DivertedCall::Restarting);
         }
+        true
+    }
+
+    /// Postpones the call that a thread is entering, and returns one that makes the kernel read `path`.
+    pub fn page_in(&mut self, user: &UserContext<'_>, path: u64) -> RawCall {
+        let (rip, call) = (user.rip, raw_call(user.regs));
+        self.calls
+            .insert(key_of(user), DivertedCall::PagingIn { rip, call });
+        (Sysno::access as u64, [path, 0, 0, 0, 0, 0])
+    }
+
+    /// Makes the thread repeat a postponed call, and returns whether it has one.
+    pub fn finish_paging(&mut self, user: &mut UserContext<'_>) -> bool {
+        let key = key_of(user);
+        let call = match self.calls.get(&key) {
+            Some(&DivertedCall::PagingIn { rip, call }) if rip == user.rip => call,
+            _ => return false,
+        };
+        // An invalid address must not be tried again.
+        match user.regs[RAX].cast_signed() == -EFAULT {
+            true => self.calls.insert(key, DivertedCall::Restarting),
+            false => self.calls.remove(&key),
+        };
+        load_call(user.regs, call);
+        user.rip = user.rip.wrapping_sub(SYSCALL_BYTES);
         true
     }
 

@@ -69,6 +69,15 @@ impl ThreadView<'_> {
         Some(bytes)
     }
 
+    /// Whether a part of the path at an address is in a page that the program has yet to touch.
+    fn is_path_absent(self, address: u64) -> bool {
+        let in_page = 4096 - address % 4096;
+        address != 0
+            && self.vector(address, in_page as usize).is_none_or(|start| {
+                !start.contains(&0) && self.bytes::<1>(address.wrapping_add(in_page)).is_none()
+            })
+    }
+
     fn path(self, address: u64) -> Vec<u8> {
         let bytes = self.padded::<KERNEL_PATH_MAX>(address);
         bytes

@@ -39,6 +39,7 @@ const STOP_MAX_NS: u64 = 10 * TRAP_STOP_NS;
 /// The limit on the directories in which changes are noted.
 const CHANGED_DIRECTORIES_MAX: usize = 32;
 const EINPROGRESS: i64 = 115;
+const O_DIRECT: u64 = 0x4000;
 
 /// The page table and stack pointer of a thread, which are equal when it enters and leaves a call.
 pub(super) type CallKey = (u64, u64);
@@ -206,6 +207,13 @@ impl SyscallTracer {
             self.pending.remove(&key);
             return must_stop;
         }
+        if origin == CallOrigin::Program
+            && let Some(path) = kind.and_then(|kind| self.tasks.absent_path(number, kind, thread))
+        {
+            self.pending.remove(&key);
+            self.replacing_call = Some(self.diversions.page_in(user, path));
+            return true;
+        }
         if self.pending.len() == PENDING_MAX {
             self.pending.pop_first();
         }
@@ -253,7 +261,8 @@ impl SyscallTracer {
             return false;
         };
         let mut replacement = self.diversions.apply_lasting_error(&described, now());
-        if replacement.is_none() && may_split {
+        // A kill does not interrupt direct I/O.
+        if replacement.is_none() && may_split && described.state.flags & O_DIRECT == 0 {
             replacement = self.split_write(described, now());
         }
         self.replacing_call = replacement.and_then(|by| {
@@ -312,7 +321,10 @@ impl SyscallTracer {
         if self.edges.on_return(key, user.rip, &now) {
             return true;
         }
-        if self.diversions.wake(user, &now) || self.diversions.continue_replacement(user) {
+        if self.diversions.wake(user, &now)
+            || self.diversions.finish_paging(user)
+            || self.diversions.continue_replacement(user)
+        {
             return false;
         }
         let replacement = self.diversions.finish_replacement(user);
