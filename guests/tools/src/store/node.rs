@@ -14,9 +14,10 @@ pub const IDLE_LINK: &str = "/tmp/chaosrun-idle";
 
 const MAX_FILES: usize = 20_000;
 /// Programs expect these on any machine.
-const STANDARD_DIRECTORIES: [&str; 13] = [
+const STANDARD_DIRECTORIES: [&str; 14] = [
     "/tmp",
     "/run",
+    "/run/lock",
     "/root",
     "/home",
     "/opt",
@@ -52,6 +53,10 @@ pub fn enter(root: Option<&str>, directories: &StoreDirectories<'_>) -> io::Resu
     for path in STANDARD_DIRECTORIES.into_iter().chain([&*home]) {
         // An image may be read-only.
         _ = fs::create_dir_all(path);
+    }
+    // A reboot must clear these, also if `/var` is on a disk.
+    for (target, link) in [("/run", "/var/run"), ("/run/lock", "/var/lock")] {
+        _ = symlink(target, link);
     }
     _ = fs::remove_file(IDLE_LINK);
     symlink("/proc/self/exe", IDLE_LINK)

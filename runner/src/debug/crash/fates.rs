@@ -97,6 +97,17 @@ fn fate(
             let has_old_size = *files.sizes.get(handle)? == own.old_size?;
             is_last.then_some(if has_old_size { Lost } else { Kept })
         }
+        // The data of a copy between two files is unknown.
+        FileAction::Write {
+            offset,
+            length: 1..,
+            data,
+        } if data.is_empty() => {
+            let is_cut = later
+                .clone()
+                .any(|it| it.has_file_of(own) && matches!(it.action, Truncate(_)));
+            (!is_cut && *files.sizes.get(handle)? <= (*offset)?).then_some(Lost)
+        }
         Metadata(attribute, value) => {
             let is_same =
                 |it: &FileOperation| matches!(it.action, Metadata(other, _) if other == *attribute);

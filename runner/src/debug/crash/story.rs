@@ -168,7 +168,8 @@ impl CrashStory {
             .iter()
             .rfind(|it| it.is_change())
         else {
-            return "The program had changed nothing yet, so the check must accept that state."
+            return "The program had changed nothing on a disk yet. The check must accept that state, unless \
+                    a file such as a lock was left in `/tmp` or `/run`."
                 .to_owned();
         };
         let is_same = self.operations.get(self.hit).is_some_and(|hit| {

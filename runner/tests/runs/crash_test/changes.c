@@ -91,6 +91,19 @@ static int list(int state) {
     return readdir(directory) ? write(state, "a", 1) != 1 : is_safe ? 1 : replace(0);
 }
 
+// The kernel is the first to read the page with the path.
+static int remove_by_untouched_path(int state) {
+    int names = open("names", O_RDWR | O_CREAT, 0600);
+    if (write(names, "state", 6) != 6) return 1;
+    return close(state) || unlink(mmap(NULL, 6, PROT_READ, MAP_PRIVATE, names, 0)) || !unlink((char *)1) ||
+           replace(SIZE);
+}
+
+static int overwrite_directly(int state) {
+    char *aligned = mmap(NULL, SIZE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    return fcntl(state, F_SETFL, O_DIRECT) || write(state, memset(aligned, 'b', SIZE), SIZE) != SIZE;
+}
+
 // The kernel stores to the mapping, so no instruction of the program does.
 static int read_into_mapping(int state) {
     char *mapped = mmap(NULL, SIZE, PROT_WRITE, MAP_SHARED, state, 0);
@@ -114,6 +127,7 @@ int main(int count, char **arguments) {
         {"mode", change_mode},    {"store", store},   {"overwrite", overwrite},    {"copy", copy},
         {"open", open_or_create}, {"append", append}, {"exchange", exchange}, {"punch", punch},
         {"remove", remove_pages}, {"list", list},
+        {"untouched", remove_by_untouched_path}, {"direct", overwrite_directly},
         {"kernel", read_into_mapping}, {"check", check},
     };
     is_safe = count > 2;

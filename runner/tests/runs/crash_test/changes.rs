@@ -270,3 +270,35 @@ fn an_ignored_error_of_a_change_of_mode_is_found() {
         .expect(code, &[]);
     }
 }
+
+#[test]
+#[ignore = "merge: boots an image of the host's programs"]
+fn a_path_is_known_although_the_program_has_not_touched_its_page() {
+    changing(&Project::new(""), "untouched", KILLS).expect(PROPERTY_FAILED, &["remove state"]);
+}
+
+#[test]
+#[ignore = "merge: boots an image of the host's programs"]
+fn a_kill_does_not_split_a_direct_write() {
+    changing(&Project::new(""), "direct", KILLS).expect(PASSED, &[]);
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn a_lost_copy_is_named_and_a_reboot_clears_the_locks_below_var() {
+    let options = [
+        "--disk=/var",
+        "--setup=mkdir -p /var/run; echo 1 > old",
+        "--run=mkdir /var/run/held; cp old new; sync . /var/run; rmdir /var/run/held; echo saved",
+        "--check=! test -e /var/run/held || ! echo locked || exit; ! grep -q saved || test -s new",
+        "--faults=power-loss",
+    ];
+    let result = crash_test(&Project::new(""), &options);
+    assert_eq!(
+        result
+            .expect(PROPERTY_FAILED, &["LOST write new"])
+            .findings
+            .len(),
+        1
+    );
+}
