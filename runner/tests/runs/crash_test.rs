@@ -36,7 +36,9 @@ impl CrashResult {
 
 fn chaosrun(project: &Project, arguments: &[&str]) -> CrashResult {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    // cargo sets this variable to its own directories, and a crash test would pass it on.
     let output = command
+        .env_remove("LD_LIBRARY_PATH")
         .current_dir(project.path(""))
         .args(arguments)
         .output()
