@@ -290,7 +290,13 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
             untested.extend(ids.filter(|id| !valid.contains(id)));
         }
     }
-    assert!(untested.is_empty(), "no example is valid with {untested:?}");
+    // `sync-error` needs another fault beside it, and the other two are valid only in `before`.
+    let invalid = [
+        ("faults", "exhaustive", "sync-error"),
+        ("after", "syscall", "store"),
+        ("after", "syscall", "partial-write"),
+    ];
+    assert_eq!(untested, invalid, "no example is valid with these words");
 }
 
 #[test]
