@@ -52,7 +52,9 @@ fn only_an_idle_machine_may_lag_behind() {
 fn inconsistent_nodes_are_refused() {
     let caller = json!({"vcpu": 1, "key": [0, 0], "rip": 0, "has_returned": false});
     let stop = json!({"until": 0, "caller": caller, "is_in_user_mode": false});
-    let process = json!({"1": {"program": "", "directory": "", "files": {}, "mappings": {}, "root": 0, "threads": 0}});
+    let process = json!({"1": {
+        "program": "", "directory": "", "files": {}, "mappings": {}, "root": 0, "threads": 0
+    }});
     let frame = json!([{"time": 0, "kind": {"Frame": {"nic": 0, "bytes": []}}}]);
     for (field, value, problem) in [
         ("state/clock/speed", json!(0), "clock"),
