@@ -11,10 +11,22 @@ use crate::sys::{self, ExitReason};
 
 /// The least time between the starts of two probes.
 const INTERVAL_NS: u64 = 1_000_000_000;
+/// The longest time between two probes of a healthy service, unless they take seconds themselves.
+const HEALTHY_INTERVAL_NS: u64 = 5_000_000_000;
 /// The consecutive failures after which a service is unhealthy. This is Docker's default.
 const RETRIES: u32 = 3;
 /// The time after which a probe without a timeout of its own has failed.
 const TIMEOUT_NS: u64 = 5_000_000_000;
+
+/// The time from the start of a probe to that of the next. A probe that starts an interpreter can cost more
+/// than all of the service's own work.
+fn interval_ns(is_healthy: bool, took_ns: u64) -> u64 {
+    let least_ns = INTERVAL_NS.max(3 * took_ns);
+    match is_healthy {
+        true => least_ns.max(HEALTHY_INTERVAL_NS.min(50 * took_ns)),
+        false => least_ns,
+    }
+}
 
 /// Probes one process of a service, and reports when it becomes unhealthy or healthy again.
 #[derive(Debug)]
@@ -76,9 +88,8 @@ impl HealthWatch {
     }
 
     fn record(&mut self, is_healthy: bool, now_ns: u64) {
-        // A slow command must leave most of the time to the service.
-        self.next_ns =
-            self.started_ns + INTERVAL_NS.max(3 * now_ns.saturating_sub(self.started_ns));
+        let took_ns = now_ns.saturating_sub(self.started_ns);
+        self.next_ns = self.started_ns + interval_ns(is_healthy, took_ns);
         let was_healthy = self.failures < RETRIES;
         self.failures = if is_healthy {
             0
@@ -95,5 +106,24 @@ impl HealthWatch {
                 },
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_probe_that_succeeds_runs_less_often() {
+        let interval_ms =
+            |is_healthy, took_ms: u64| interval_ns(is_healthy, took_ms * 1_000_000) / 1_000_000;
+        assert_eq!(
+            [5, 60, 200, 2_000].map(|ms| interval_ms(true, ms)),
+            [1_000, 3_000, 5_000, 6_000]
+        );
+        assert_eq!(
+            [5, 200, 2_000].map(|ms| interval_ms(false, ms)),
+            [1_000, 1_000, 6_000]
+        );
     }
 }

@@ -18,6 +18,8 @@ use crate::sys::{self, ExitReason};
 const PORT_INTERVAL_NS: u64 = 10_000_000;
 /// The interval between starts of the probe command.
 const COMMAND_INTERVAL_NS: u64 = 100_000_000;
+/// The longest pause after a command, unless that has itself taken longer.
+const MAX_PAUSE_NS: u64 = 1_000_000_000;
 /// A command's failure is reported once it has failed for this long, and then at doubling intervals.
 const REPORT_AFTER_NS: u64 = 2_000_000_000;
 /// So many bytes from the end of its output go into the report.
@@ -118,8 +120,10 @@ impl ReadinessPoller {
         let own = self.child == Some(child);
         if own {
             self.child = None;
-            // A slow command must leave half of the time to the service.
-            self.next_ns = self.next_ns.max(2 * sys::now_ns() - self.started_ns);
+            // A slow command must leave most of the time to the service.
+            let took_ns = sys::now_ns() - self.started_ns;
+            let pause_ns = (3 * took_ns).min(MAX_PAUSE_NS.max(took_ns));
+            self.next_ns = self.next_ns.max(self.started_ns + took_ns + pause_ns);
             match end {
                 ExitReason::Code(0) => self.failing = None,
                 ExitReason::Code(code) => {

@@ -48,6 +48,9 @@ pub const OUTPUT_EVENT: &str = "chaosrun.output";
 /// The event with which `chaosrun-guest` reports on a `load` or `check` command.
 #[doc(hidden)]
 pub const SUITE_EVENT: &str = "chaosrun.suite";
+
+/// The event in which a client names the `server` that answers its `process` in a `history` from now on.
+pub const SERVER_EVENT: &str = "chaosrun.server";
 /// The guest directory with the root directory of each sidecar.
 #[doc(hidden)]
 pub const SIDECARS: &str = "/.chaosrun/sidecars";

@@ -190,6 +190,10 @@ rules! {
         /// The driver of a store uses all disks of its node, and restarts the store after an error before it
         /// evicts the page cache.
         StoreDirectories,
+        /// The lowest bit of the site of a call on a socket says whether that is the client's end.
+        ClientSites,
+        /// The default search of a Compose stack has twelve timelines instead of 24.
+        LongStackTimelines,
     }
 }
 
@@ -250,5 +254,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "A workload can write at full speed during a fault, and probe its servers during an outage. init can \
          change the addresses of nodes.",
+    ),
+    (4, "Health checks that take long run less often."),
+    (
+        4,
+        "A workload names the server that answers each operation, and its values start at 100,001.",
     ),
 ];
