@@ -125,7 +125,7 @@ impl WorkloadProgress {
 
     /// Describes an error, and prints it unless one that differs only in numbers came before.
     pub fn log(&self, target: &ConnectTarget, error: &ClientError) -> String {
-        let (node, message) = (&target.server().node, error.message());
+        let (node, message) = (target.answering_node(), error.message());
         let (line, mut logged) = (format!("{node}: {message}"), self.logged.borrow_mut());
         if logged.len() < MAX_LOGGED_ERRORS
             && logged.insert(message.replace(char::is_numeric, "") + node)

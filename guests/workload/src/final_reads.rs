@@ -66,7 +66,12 @@ async fn compare<C: DatabaseClient>(
         _ => op.name(),
     };
     // The record spans all reads, so it is valid if any one server is current.
-    let record = sessions[0].begin(name, op);
+    let servers = if sessions.len() > 1 {
+        "all servers"
+    } else {
+        sessions[0].target.answering_node()
+    };
+    let record = sessions[0].begin(name, op, servers);
     let read = async |session: &mut ClientSession<C>| match read_whole(session, op).await {
         Ok(value) => {
             progress.mark_reached(&session.target);
@@ -193,6 +198,8 @@ async fn drain<C: DatabaseClient>(
         return Err(problem);
     }
     // The last dequeue found the queue empty, and no enqueue has been acknowledged since.
-    session.begin("drain", op).ok(&json!([]));
+    session
+        .begin("drain", op, session.target.answering_node())
+        .ok(&json!([]));
     Ok(())
 }

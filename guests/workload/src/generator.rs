@@ -12,6 +12,8 @@ use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::mix::OperationMix;
 use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
 
+/// Reports look for a value in the traffic, where a small number could be anything.
+const FIRST_VALUE: u64 = 100_001;
 /// The most messages that wait in a queue, so that the final drain is short.
 const MAX_BACKLOG: u64 = 16;
 /// Workers that a burst wakes start within this time, so that their order varies.
@@ -114,8 +116,9 @@ impl OpGenerator {
         can_delete: bool,
         earlier: Option<&Self>,
     ) -> Self {
-        let (first, last_value) =
-            earlier.map_or((0, 0), |earlier| (earlier.keys, earlier.last_value));
+        let (first, last_value) = earlier.map_or((0, FIRST_VALUE - 1), |earlier| {
+            (earlier.keys, earlier.last_value)
+        });
         Self {
             kind: config.generator,
             rng: ChaosRng::named(&format!("operations/{}", config.name)),

@@ -6,7 +6,8 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use chaosrun_sdk::history::{self, Open};
-use serde_json::Value;
+use chaosrun_sdk::lifecycle::send_event;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::client::{ClientError, ClientResult, ConnectTarget, DatabaseClient};
@@ -31,6 +32,8 @@ pub struct ClientSession<C> {
     /// The history's process. Each connection is a new one, because it starts without session guarantees.
     process: u64,
     is_fresh: bool,
+    /// The server that the history has for this process.
+    named_server: Option<&'static str>,
 }
 
 impl<C: DatabaseClient> ClientSession<C> {
@@ -40,6 +43,7 @@ impl<C: DatabaseClient> ClientSession<C> {
             client: None,
             process: 0,
             is_fresh: false,
+            named_server: None,
         }
     }
 
@@ -49,6 +53,7 @@ impl<C: DatabaseClient> ClientSession<C> {
         if self.client.is_some() {
             return Ok(false);
         }
+        (self.target.redirected_to, self.named_server) = (None, None);
         let connected = timeout(self.target.config.timeout(), C::connect(self.target)).await;
         self.client =
             Some(connected.map_err(|_| ClientError::aborted("timed out while connecting"))??);
@@ -78,6 +83,10 @@ impl<C: DatabaseClient> ClientSession<C> {
             .filter(|_| std::mem::take(&mut self.is_fresh));
         let limit = self.target.config.timeout() + allowance.copied().unwrap_or_default();
         let result = timeout(limit, client.invoke(op)).await;
+        let redirect = client
+            .take_redirect()
+            .and_then(|address| self.target.at(&address).ok());
+        self.target.redirected_to = redirect.map(|target| target.server());
         let result = result.unwrap_or_else(|_| Err(ClientError::unknown("timed out")));
         if matches!(
             result,
@@ -88,8 +97,18 @@ impl<C: DatabaseClient> ClientSession<C> {
         result
     }
 
-    /// Records the invocation of `op` under the name `f`.
-    pub fn begin(&self, f: &str, op: &WorkloadOp) -> Open {
+    /// Tells the history which server answers this connection from now on.
+    fn name_server(&mut self, server: &'static str) {
+        if self.named_server.replace(server) != Some(server) {
+            let history = &self.target.config.name;
+            let details = json!({ "history": history, "process": self.process, "server": server });
+            send_event("chaosrun.server", &details);
+        }
+    }
+
+    /// Records the invocation of `op` under the name `f`, as a request to `server`.
+    pub fn begin(&mut self, f: &str, op: &WorkloadOp, server: &'static str) -> Open {
+        self.name_server(server);
         let key = op.history_key().map(|key| key.to_string());
         history::begin(
             &self.target.config.name,
@@ -103,8 +122,9 @@ impl<C: DatabaseClient> ClientSession<C> {
     /// Performs and records an operation.
     pub async fn perform(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let op = &op.skipping_to(C::first_offset());
-        let record = self.begin(op.name(), op);
+        let record = self.begin(op.name(), op, &self.target.server().node);
         let result = self.invoke(op).await;
+        self.name_server(self.target.answering_node());
         if result.as_ref().is_ok_and(|value| op.proves_write(value))
             && let Ok(mut values) = ACKNOWLEDGED.lock()
         {

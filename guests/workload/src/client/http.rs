@@ -1,5 +1,7 @@
 //! HTTP requests from the scenario's templates.
 
+use std::sync::{Arc, Mutex};
+
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, StatusCode};
 use serde_json::{Deserializer, Value, json};
@@ -29,10 +31,14 @@ impl HttpReply {
     }
 }
 
-pub fn new_client() -> ClientResult<Client> {
+/// `on_redirect` gets the host of each redirect that is followed.
+pub fn new_client(on_redirect: impl Fn(&str) + Send + Sync + 'static) -> ClientResult<Client> {
     // Other redirects turn a write into a GET, whose success would look like that of the write.
-    let redirects = Policy::custom(|attempt| match attempt.status().as_u16() {
-        307 | 308 if attempt.previous().len() < 5 => attempt.follow(),
+    let redirects = Policy::custom(move |attempt| match attempt.status().as_u16() {
+        307 | 308 if attempt.previous().len() < 5 => {
+            on_redirect(attempt.url().host_str().unwrap_or_default());
+            attempt.follow()
+        }
         _ => attempt.stop(),
     });
     Ok(Client::builder()
@@ -136,6 +142,7 @@ fn result(call: &Call, body: &str, pointer: &str) -> ClientResult<Value> {
 pub struct TemplateClient {
     target: ConnectTarget,
     client: Client,
+    redirect: Arc<Mutex<Option<String>>>,
 }
 
 impl TemplateClient {
@@ -171,10 +178,22 @@ impl TemplateClient {
 
 impl DatabaseClient for TemplateClient {
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
+        let redirect = Arc::<Mutex<Option<String>>>::default();
+        let shared = Arc::clone(&redirect);
+        let client = new_client(move |host| {
+            if let Ok(mut redirect) = shared.lock() {
+                *redirect = Some(host.to_owned());
+            }
+        })?;
         Ok(Self {
             target,
-            client: new_client()?,
+            client,
+            redirect,
         })
+    }
+
+    fn take_redirect(&mut self) -> Option<String> {
+        self.redirect.lock().ok()?.take()
     }
 
     async fn set_up(&mut self) -> ClientResult<()> {

@@ -55,6 +55,8 @@ pub struct ConnectTarget {
     /// An index into the servers, which wraps around.
     pub server_index: usize,
     pub purpose: ConnectPurpose,
+    /// The server to which the last operation was redirected.
+    pub redirected_to: Option<&'static ServerAddress>,
 }
 
 impl ConnectTarget {
@@ -69,6 +71,7 @@ impl ConnectTarget {
             worker,
             server_index,
             purpose,
+            redirected_to: None,
         }
     }
 
@@ -76,8 +79,13 @@ impl ConnectTarget {
         &self.config.servers[self.server_index % self.config.servers.len()]
     }
 
+    /// The node that has answered the last operation.
+    pub fn answering_node(&self) -> &'static str {
+        &self.redirected_to.unwrap_or_else(|| self.server()).node
+    }
+
     /// The same target on the server that has this address, in the form `HOST:PORT` or as a URL.
-    fn at(self, address: &str) -> ClientResult<Self> {
+    pub fn at(self, address: &str) -> ClientResult<Self> {
         let host = address
             .rsplit('/')
             .next()
@@ -268,6 +276,11 @@ pub trait DatabaseClient: Sized {
     async fn set_up(&mut self) -> ClientResult<()>;
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value>;
+
+    /// The address to which the last operation was redirected, if it was.
+    fn take_redirect(&mut self) -> Option<String> {
+        None
+    }
 
     /// Performs an action, and returns the effect that the server has reported.
     async fn maintain(&mut self, action: &str, _choice: u64) -> ClientResult<String> {

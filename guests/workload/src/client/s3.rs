@@ -110,7 +110,7 @@ impl DatabaseClient for S3Client {
         let option = |name| target.config.option(name);
         let endpoint = format!("http://{}", target.server().authority()).parse()?;
         Ok(Self {
-            client: new_client()?,
+            client: new_client(|_| {})?,
             bucket: Bucket::new(endpoint, UrlStyle::Path, option("bucket"), option("region"))?,
             credentials: Credentials::new(option("user"), option("password")),
             prefix: target.config.namespace(),
