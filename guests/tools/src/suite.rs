@@ -38,6 +38,12 @@ const LIBRARY_DIRECTORIES: [&str; 3] = ["node_modules", "site-packages", ".git"]
 /// Without a shell, these would be passed on as arguments.
 const SHELL_SYNTAX: [char; 8] = ['&', '|', ';', '<', '>', '$', '`', '\n'];
 
+/// The exit code of a shell that cannot find a program.
+const NOT_FOUND_CODE: i64 = 127;
+const SCRIPT_EXTENSIONS: [&str; 11] = [
+    "cjs", "go", "jar", "js", "mjs", "php", "pl", "py", "rb", "sh", "ts",
+];
+
 /// Runs command `number` of the plan. Only a check has a `timeout`.
 pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
     let reports = PathBuf::from(format!("/dev/shm/chaosrun-check-{number}"));
@@ -53,10 +59,20 @@ pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
     } else {
         MAX_LOAD_BYTES
     };
+    if timeout.is_none() {
+        // The host may have killed the last run, which then reported no end.
+        send_event(
+            SUITE_EVENT,
+            &json!({ "command": number, "has_begun": true }),
+        );
+    }
     let mut output = Vec::new();
     let mut end = shell
         .and_then(|shell| execute(shell, timeout, limit, &mut output))
         .unwrap_or_else(|error| json!({ "error": error.to_string() }));
+    if let Some(code @ 1..) = end["code"].as_i64() {
+        end["missing"] = missing_file(command, code, &String::from_utf8_lossy(&output)).into();
+    }
     if timeout.is_some() || end["code"] != 0 {
         send_text(number, "output", &output);
     }
@@ -71,6 +87,23 @@ pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
     end["command"] = number.into();
     send_event(SUITE_EVENT, &end);
     0
+}
+
+/// The program or file that a failed command names and complains about, if it does not exist.
+fn missing_file<'c>(command: &'c str, code: i64, output: &str) -> Option<&'c str> {
+    let mut words = command.split_whitespace();
+    if code == NOT_FOUND_CODE {
+        return words.find(|word| output.contains(&format!("{word}: ")));
+    }
+    // Other commands may change the directory, or create the file.
+    if command.contains(SHELL_SYNTAX) {
+        return None;
+    }
+    let is_script = |word: &str| {
+        let extension = Path::new(word).extension().and_then(|it| it.to_str());
+        extension.is_some_and(|it| SCRIPT_EXTENSIONS.contains(&it))
+    };
+    words.find(|word| is_script(word) && !Path::new(word).exists() && output.contains(word))
 }
 
 /// Images without a shell get the command's words.
@@ -262,6 +295,26 @@ mod tests {
         let mut output = Vec::new();
         let end = execute(shell(command).unwrap(), Some(timeout), 8, &mut output).unwrap();
         (end, String::from_utf8(output).unwrap())
+    }
+
+    #[test]
+    fn a_misspelled_program_or_script_is_named() {
+        assert_eq!(
+            missing_file("pytets -q", 127, "sh: 1: pytets: not found"),
+            Some("pytets")
+        );
+        assert_eq!(
+            missing_file("node laod.js", 1, "Cannot find module '/tests/laod.js'"),
+            Some("laod.js")
+        );
+        assert_eq!(
+            missing_file("cd tests && node load.js", 1, "at /tests/load.js:3"),
+            None
+        );
+        assert_eq!(
+            missing_file("curl api.internal", 6, "cannot resolve api.internal"),
+            None
+        );
     }
 
     #[test]

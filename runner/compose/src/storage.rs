@@ -186,17 +186,8 @@ impl<'a> ProjectStorage<'a> {
         let mut current: Option<(&ServiceMount, String)> = None;
         for (index, mount) in remote {
             current.take_if(|(root, _)| !root.contains(mount));
-            if current.is_none()
-                && cx.has(ModelRule::Sidecars)
-                && matches!(mount.source, MountOrigin::Volume(_))
-            {
-                let message = format!(
-                    "the volume `{}` can't lose data",
-                    clip(mount.preferred_name())
-                );
-                let help =
-                    "several nodes mount it, so it is on a file server that no fault affects";
-                cx.warn(mount.entry.span, &message, "shared", help);
+            if current.is_none() && cx.has(ModelRule::Sidecars) {
+                warn_of_file_server(cx, mount);
             }
             let (root, name) =
                 current.get_or_insert_with(|| (mount, names.assign(mount.preferred_name())));
@@ -344,4 +335,25 @@ fn disk(name: &str, span: ComposeSpan, target: &str) -> Declaration {
     ];
     Declaration::text("disk", span, name)
         .with(settings.map(|(key, text)| Declaration::text(key, span, text)))
+}
+
+/// Says what it costs that several nodes share a mount.
+fn warn_of_file_server(cx: &mut ComposeContext, mount: &ServiceMount<'_>) {
+    let (message, help) = match &mount.source {
+        MountOrigin::Volume(_) => (
+            format!(
+                "the volume `{}` can't lose data",
+                clip(mount.preferred_name())
+            ),
+            "several nodes mount it, so it is on a file server that no fault affects",
+        ),
+        _ => (
+            format!(
+                "`{}` is served over NFS by an added node, which is slow",
+                mount.target.display()
+            ),
+            "several services mount this directory; if none of them writes to it, add `:ro` to each mount",
+        ),
+    };
+    cx.warn(mount.entry.span, &message, "shared", help);
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Plan;
+use super::{ModelRule, Plan};
 
 /// The longest time from the end of the faults until all services are healthy.
 pub const HEALTH_LIMIT_NS: u64 = 60_000_000_000;
@@ -41,6 +41,22 @@ impl Plan {
     #[must_use]
     pub fn has_checks(&self) -> bool {
         self.suite.iter().any(|it| it.role != SuiteRole::Load)
+    }
+
+    /// Whether the plan has several services whose only judges are the user's own commands. Those say little
+    /// while faults go on, and cost much to start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_tested_stack(&self) -> bool {
+        let has_test_commands = self.guests.values().any(|guest| guest.tests.is_some());
+        self.has(ModelRule::DenseTimelines)
+            && (self.has_checks() || has_test_commands)
+            && self.nodes.len() > 2
+            && self.workloads().next().is_none()
+            && self
+                .properties
+                .iter()
+                .all(|it| it.check.history().is_none())
     }
 
     /// The longest time by which a run outlasts its duration to finish its checks.

@@ -47,7 +47,6 @@ const WITH_CHECKS: &str = r#"
     quiet "5s"
 }
 run duration="23s"
-explore rounds=2 branches=12
 "#;
 
 /// Reads Compose files on behalf of the scenario loader.
@@ -202,6 +201,11 @@ impl ComposeLoader<'_> {
                 WITHOUT_CHECKS
             };
             defaults.extend([wait, "\nfaults {\n", network, OTHER_FAULTS, rest]);
+            defaults += match ModelRule::LongStackTimelines.applies_to(scope.model) {
+                _ if !has_checks => "",
+                true => "explore rounds=1 branches=12\n",
+                false => "explore rounds=2 branches=12\n",
+            };
         }
         let mut defaults = kdl::parse(&defaults, at.file, self.diags);
         set_spans(&mut defaults, at);

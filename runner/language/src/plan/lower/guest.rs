@@ -98,7 +98,10 @@ impl Lowerer<'_> {
                         block.span,
                         "missing `crate`, `binary`, `initrd`, `directory`, `packages` or `image`",
                     )
-                    .help("e.g. `guest \"app\" crate=\"guests/app\"`"),
+                    .help(match block.has("file") {
+                        true => "to run a static program from a `file`, add `packages \"busybox\"`",
+                        false => "e.g. `guest \"app\" crate=\"guests/app\"`",
+                    }),
                 );
                 return None;
             }
