@@ -58,6 +58,7 @@ mod filesystem;
 pub mod fuzz;
 mod generated;
 pub mod guest;
+mod heartbeat;
 mod host_files;
 mod host_tools;
 pub mod initrd;
@@ -97,6 +98,7 @@ pub mod internal {
     pub use crate::debian::exact::find_earlier_kernel;
     pub use crate::guest::bundle::write_bundle;
     pub use crate::guest::init::builtin_programs;
+    pub use crate::heartbeat::Heartbeat;
     pub use crate::lock::{LockError, apply_lock, lock_as_run, lock_cached, lock_newest};
     pub use crate::node_image::programs::{code_pages, is_executable, program_pages};
 }

@@ -1,8 +1,9 @@
 //! Progress display for downloads and builds: a bar on a terminal, one plain line elsewhere.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use crate::heartbeat::Heartbeat;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use chaosrun_judge::outcome::text::{inert, short_line};
@@ -60,7 +61,10 @@ impl ArtifactProgress {
         }
         bar.set_message(short_line(what));
         bar.enable_steady_tick(Duration::from_millis(200));
-        ProgressStep { bar }
+        let print = |line: &str| _ = writeln!(std::io::stderr(), "{}", inert(line));
+        let _heartbeat =
+            (self == Self::Lines).then(|| Heartbeat::start(format!("still {what}"), print));
+        ProgressStep { bar, _heartbeat }
     }
 }
 
@@ -68,6 +72,7 @@ impl ArtifactProgress {
 #[derive(Debug)]
 pub(super) struct ProgressStep {
     bar: ProgressBar,
+    _heartbeat: Option<Heartbeat>,
 }
 
 impl ProgressStep {
