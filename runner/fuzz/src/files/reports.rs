@@ -54,7 +54,14 @@ pub fn requests(input: &[u8]) {
 }
 
 pub fn requests_seeds() -> Vec<Vec<u8>> {
-    let conversations: [&[&[u8]]; 4] = [
+    let conversations: [&[&[u8]]; 5] = [
+        &[
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x14\x01\x04\0\0\0\x01\x83\x84\x5f\x10application/grpc",
+            b"",
+            b"\0\0\x0a\0\x01\0\0\0\x01\0\0\0\0\x05\x0a\x03\x08\x96\x01",
+            b"\0\0\x01\x01\x05\0\0\0\x01\x88",
+            b"",
+        ],
         &[
             b"POST / HTTP/1.1\r\nContent-Length: 1\r\n\r\na",
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nb\r\n0\r\n\r\n",

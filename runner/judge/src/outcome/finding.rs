@@ -60,6 +60,9 @@ pub(crate) const TEST_MESSAGE: &str = "the test's message";
 /// The label of the evidence with what a command or an adapter has printed.
 #[doc(hidden)]
 pub const PROGRAM_OUTPUT: &str = "its output";
+/// The label of the evidence with a program or script that a command names, and that does not exist.
+#[doc(hidden)]
+pub const MISSING_FILE: &str = "missing file";
 
 impl Finding {
     /// The signature with all faults that preceded the failure, whether or not it needs them.

@@ -52,4 +52,7 @@ pub struct HistoryOperation {
     pub invoked_ns: u64,
     /// The completion time; null if the outcome is unknown.
     pub returned_ns: Option<u64>,
+    /// The server that answered, if the client has said so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
 }

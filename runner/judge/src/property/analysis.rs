@@ -156,7 +156,7 @@ impl<A: HistoryAnalysis> HistoryChecker<A> {
     /// An anomaly's operations, numbered if its proof refers to them.
     fn lines(&self, anomaly: &Anomaly) -> Vec<String> {
         let line = |(number, at): (usize, &usize)| {
-            let line = self.recorder.operations()[*at].line();
+            let line = self.recorder.line(*at);
             match anomaly.proof.is_empty() {
                 true => line,
                 false => format!("T{number}  {line}"),
@@ -170,7 +170,7 @@ impl<A: HistoryAnalysis> HistoryChecker<A> {
         /// Longer cycles are not readable as a picture, and would bloat the report.
         const MAX_DRAWN: usize = 32;
         let step = |(at, dependency): (&usize, &String)| CycleStep {
-            transaction: self.recorder.operations()[*at].to_report(),
+            transaction: self.recorder.to_report(*at),
             dependency: dependency.clone(),
         };
         if let Some(evidence) = result.evidence.last_mut()

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chaosrun_protocol::setup::SERVER_EVENT;
 use serde::{Deserialize, Serialize};
 
 use super::check_result::CheckResult;
 use super::exit::loses_memory;
+use super::history_notes::OperationNotes;
 use super::json::ExactJson;
 use super::observation::{HistoryStep, HistoryStepKind, Observation, ObservationKind};
 use crate::outcome::HistoryOperation;
@@ -80,6 +82,7 @@ impl ClientOperation {
             result: (self.outcome == OperationOutcome::Ok).then(|| abbreviate(&self.result)),
             invoked_ns: self.invoked.time_ns,
             returned_ns: self.returned.map(|end| end.time_ns),
+            server: None,
         }
     }
 
@@ -100,17 +103,23 @@ impl ClientOperation {
             false => seconds_micros(step.time_ns),
         };
         let end = self.returned.map_or("?".to_owned(), time);
+        let argument = match self.argument.is_null() {
+            true => String::new(),
+            false => format!(" {}", abbreviate(&self.argument)),
+        };
         let result = match self.outcome {
+            OperationOutcome::Ok if self.result.is_null() && !argument.is_empty() => {
+                " -> ok".to_owned()
+            }
             OperationOutcome::Ok => format!(" -> {}", abbreviate(&self.result)),
             OperationOutcome::Fail => " failed".to_owned(),
             OperationOutcome::Unknown => " (outcome unknown)".to_owned(),
         };
         format!(
-            "{} .. {end}  {}  {} {}{result}",
+            "{} .. {end}  {}  {}{argument}{result}",
             time(self.invoked),
             self.client(),
             self.f,
-            abbreviate(&self.argument),
         )
     }
 }
@@ -147,6 +156,7 @@ pub struct HistoryRecorder {
     bytes: usize,
     max_bytes: usize,
     too_many: bool,
+    notes: OperationNotes,
 }
 
 impl HistoryRecorder {
@@ -161,6 +171,7 @@ impl HistoryRecorder {
             bytes: 0,
             max_bytes: MAX_BYTES,
             too_many: false,
+            notes: OperationNotes::default(),
         }
     }
 
@@ -173,6 +184,12 @@ impl HistoryRecorder {
         match (&observation.kind, observation.node) {
             (ObservationKind::History(step), Some(node)) if step.history == self.history => {
                 self.step(observation, node, step)
+            }
+            (ObservationKind::Event { name, details }, Some(node))
+                if name == SERVER_EVENT && details["history"] == self.history =>
+            {
+                self.notes.on_server_event(observation.seq, node, details);
+                None
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
                 // The node's pending operations keep their unknown outcome.
@@ -231,6 +248,7 @@ impl HistoryRecorder {
                 operation.returned = Some(stamp);
             }
             HistoryStepKind::Fail => {
+                self.notes.on_failure(operation, &step.value);
                 operation.outcome = OperationOutcome::Fail;
                 operation.returned = Some(stamp);
             }
@@ -243,6 +261,35 @@ impl HistoryRecorder {
     #[must_use]
     pub fn operations(&self) -> &[ClientOperation] {
         &self.operations
+    }
+
+    /// The server that answered an operation, if its client has said so.
+    pub(super) fn server(&self, index: usize) -> Option<&str> {
+        self.notes.server(&self.operations[index])
+    }
+
+    /// An operation as a line of evidence, with its error and its server.
+    pub(super) fn line(&self, index: usize) -> String {
+        let operation = &self.operations[index];
+        let error = self
+            .notes
+            .error(operation)
+            .map(|error| format!(": {error}"));
+        let server = self.server(index).map(|server| format!("  at {server}"));
+        format!(
+            "{}{}{}",
+            operation.line(),
+            error.unwrap_or_default(),
+            server.unwrap_or_default()
+        )
+    }
+
+    /// An operation in its report form, with its server.
+    pub(super) fn to_report(&self, index: usize) -> HistoryOperation {
+        HistoryOperation {
+            server: self.server(index).map(str::to_owned),
+            ..self.operations[index].to_report()
+        }
     }
 
     /// Explains why the recorded history cannot support a pass: it is empty, truncated or

@@ -25,6 +25,7 @@ pub mod eventually;
 pub mod exit;
 pub mod history;
 pub mod history_file;
+mod history_notes;
 mod invariants;
 mod jobs;
 pub mod json;

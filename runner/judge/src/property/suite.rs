@@ -30,7 +30,7 @@ use super::observation::{Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
 use super::symptom::command_failure;
 use crate::outcome::cause::FailureCause;
-use crate::outcome::finding::{PROGRAM_OUTPUT, TEST_MESSAGE};
+use crate::outcome::finding::{MISSING_FILE, PROGRAM_OUTPUT, TEST_MESSAGE};
 use crate::outcome::text::clip;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, Verdict};
@@ -182,7 +182,8 @@ impl CommandRecord {
         };
         let reason = format!("the last time, {problem}");
         let result = CheckResult::inconclusive(&self.command.name, KIND, reason);
-        self.results = [result.evidence(PROGRAM_OUTPUT, tail(&without_colors(&output)))].into();
+        let result = result.evidence(PROGRAM_OUTPUT, tail(&without_colors(&output)));
+        self.results = [with_missing_file(result, end)].into();
     }
 
     /// The result of a load that has started.
@@ -324,8 +325,8 @@ impl CommandRecord {
                 evidence.passed,
             ) {
                 (Some(failure), ..) => {
-                    let (_, cause) = command_failure(failure.clone(), output);
-                    CheckResult::fail(name, KIND, FindingKind::Invariant, failure).because(cause)
+                    let (reason, cause) = command_failure(failure, output);
+                    CheckResult::fail(name, KIND, FindingKind::Invariant, reason).because(cause)
                 }
                 (_, Some(doubt), _) => inconclusive(doubt),
                 _ if is_explained => return None,
@@ -353,7 +354,7 @@ impl CommandRecord {
             .own_result(&evidence, end, &output)
             .map(|result| match result.verdict {
                 Verdict::Pass => result,
-                _ => result
+                _ => with_missing_file(result, end)
                     .observed_at(at)
                     .evidence(PROGRAM_OUTPUT, tail(&output)),
             });
@@ -371,6 +372,13 @@ impl CommandRecord {
         self.results = own.into_iter().chain(results).collect();
         self.runs = 1;
         evidence.fails_in_model_3 || self.problem(end).is_some()
+    }
+}
+
+fn with_missing_file(result: CheckResult, end: &Value) -> CheckResult {
+    match end["missing"].as_str() {
+        Some(name) => result.evidence(MISSING_FILE, clip(name, MAX_NAME_BYTES)),
+        None => result,
     }
 }
 
@@ -416,6 +424,7 @@ impl Checker for SuiteChecker {
         match record.command.role {
             SuiteRole::Check { .. } if record.runs > 0 => {}
             _ if details.get("is_first").is_some() => record.add_text(details),
+            SuiteRole::Load if details["has_begun"] == true => record.is_disturbed = false,
             SuiteRole::Load => record.end_load(details),
             SuiteRole::Check { .. } => {
                 let fails_in_model_3 = record.end_check(

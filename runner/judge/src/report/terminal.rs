@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::outcome::event::RunEvent;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::finding::PROGRAM_OUTPUT;
-use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
+use crate::outcome::model::{ErrorCause, PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
 pub use style::TerminalStyle;
@@ -131,6 +131,15 @@ pub fn events(events: &[&RunEvent], style: TerminalStyle) -> String {
 }
 
 /// The colored label of a verdict. An inconclusive run with errors is labeled `ERROR`.
+/// The errors other than limits and interruptions, which only leave a result inconclusive.
+fn real_errors(report: &RunReport) -> u64 {
+    report
+        .errors
+        .iter()
+        .filter(|error| error.cause != ErrorCause::Interrupted)
+        .count() as u64
+}
+
 fn badge(verdict: Verdict, errors: u64, style: TerminalStyle) -> String {
     match verdict {
         Verdict::Inconclusive if errors > 0 => style.paint(TextRole::Bad, " ERROR"),
@@ -152,11 +161,14 @@ fn summary(
     let seed = style.dim(&format!("seed {}", text::line(&report.run.seed, 24)));
     out.push_str(&format!(
         "{}  {}  {file}  {seed}\n",
-        badge(report.verdict, report.totals.errors, style),
+        badge(report.verdict, real_errors(report), style),
         style.bold(&name)
     ));
     for error in &report.errors {
-        let mark = style.paint(TextRole::Bad, "error");
+        let mark = match error.cause {
+            ErrorCause::Interrupted => style.paint(TextRole::Inconclusive, "?"),
+            ErrorCause::Host | ErrorCause::Internal => style.paint(TextRole::Bad, "error"),
+        };
         out.push_str(&format!(
             "{INDENT}{mark} {}\n",
             text::short_line(&error.message)
@@ -187,7 +199,9 @@ fn summary(
         let line = style.dim(&style.fit(&line, INDENT.len()));
         out.push_str(&format!("{INDENT}{line}\n"));
     }
-    out.push_str(&format!("{INDENT}{}\n", style.dim(&run_statistics(report))));
+    for line in statistics(report) {
+        out.push_str(&format!("{INDENT}{}\n", style.dim(&line)));
+    }
 }
 
 /// Appends what a group of runs exercised together. The full listing also has each kind of fault.
@@ -367,33 +381,34 @@ fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
 
 /// A run's statistics, such as `200 timelines · 3 nodes · 12 faults · 1 h 40 min of virtual time in
 /// 41.2 s`.
+/// The figures of the reported run, and then those of the search that it belongs to.
+fn statistics(report: &RunReport) -> Vec<String> {
+    let Some(search) = &report.exploration else {
+        let timelines = time::counted(report.run.timelines, "timeline", "timelines");
+        return vec![format!("{timelines} · {}", run_statistics(report))];
+    };
+    if let Some(covered) = search.exhaustive {
+        return vec![covered.to_string()];
+    }
+    let whole = format!(
+        "whole search: {} · {} of virtual time",
+        time::counted(search.branches, "branch", "branches"),
+        time::human_duration(search.virtual_time_ns)
+    );
+    // An interrupted search has no run of its own.
+    match report.nodes.is_empty() {
+        true => vec![whole],
+        false => vec![format!("this run: {}", run_statistics(report)), whole],
+    }
+}
+
 fn run_statistics(report: &RunReport) -> String {
     let run = &report.run;
-    if let Some(covered) = report
-        .exploration
-        .as_ref()
-        .and_then(|search| search.exhaustive)
-    {
-        return covered.to_string();
-    }
-    // An interrupted search has no run of its own.
-    if let Some(exploration) = report
-        .exploration
-        .as_ref()
-        .filter(|_| report.nodes.is_empty())
-    {
-        return format!(
-            "{} · {} of virtual time",
-            time::counted(exploration.branches, "branch", "branches"),
-            time::human_duration(exploration.virtual_time_ns)
-        );
-    }
     let faults = report
         .faults_injected
         .values()
         .fold(0u64, |sum, n| sum.saturating_add(*n));
-    let mut parts = vec![
-        time::counted(run.timelines, "timeline", "timelines"),
+    let parts = [
         time::counted(report.nodes.len() as u64, "node", "nodes"),
         time::counted(faults, "fault", "faults"),
         format!(
@@ -403,9 +418,6 @@ fn run_statistics(report: &RunReport) -> String {
             speed(run.virtual_time_ns, run.wall.duration_ns),
         ),
     ];
-    if let Some(exploration) = &report.exploration {
-        parts.insert(1, time::counted(exploration.branches, "branch", "branches"));
-    }
     parts.join(" · ")
 }
 
@@ -447,14 +459,14 @@ fn footer(
         };
         parts.push(style.paint(role, &format!("{number} {word}")));
     }
-    if totals.errors > 0 {
+    let errors: u64 = document.reports.iter().map(real_errors).sum();
+    if errors > 0 {
         parts.insert(
             0,
-            style.paint(
-                TextRole::Bad,
-                &time::counted(totals.errors, "error", "errors"),
-            ),
+            style.paint(TextRole::Bad, &time::counted(errors, "error", "errors")),
         );
+    } else if totals.errors > 0 {
+        parts.insert(0, style.paint(TextRole::Inconclusive, "not fully checked"));
     }
     if totals.checked() == 0 {
         parts.push("no property was checked".to_owned());
@@ -468,7 +480,7 @@ fn footer(
     out.push_str(&format!("{}\n", style.dim(&style.rule())));
     out.push_str(&format!(
         "{}  {scenarios}: {}\n",
-        badge(document.verdict, totals.errors, style),
+        badge(document.verdict, errors, style),
         parts.join(", ")
     ));
     if let Some(path) = report_path {

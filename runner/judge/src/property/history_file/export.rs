@@ -1,6 +1,6 @@
 //! Writes a recorded history as a JSON array with Jepsen's conventions, which elle-cli reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use super::{FINAL_FIELD, FINAL_READ, RESULT_FIELD};
@@ -95,18 +95,18 @@ fn completion<'a>(f: &str, operation: &'a ClientOperation) -> (&'static str, &'a
     }
 }
 
-/// The Jepsen process of each operation. Its number is unique across nodes, and is not reused while an
-/// operation may still be pending.
-fn number_processes(operations: &[ClientOperation]) -> Vec<usize> {
-    let (mut idle, mut count) = (BTreeMap::new(), 0);
+/// The Jepsen process of each operation. It is the client's own number, as in a report, unless another node
+/// has had that, or an operation with it may still be pending.
+fn number_processes(operations: &[ClientOperation]) -> Vec<u64> {
+    let own = BTreeSet::from_iter(operations.iter().map(|operation| operation.process));
+    let mut spare = (0..).filter(|number| !own.contains(number));
+    let (mut idle, mut used) = (BTreeMap::new(), BTreeSet::new());
     let numbers = operations.iter().map(|operation| {
         let client = (&operation.node, operation.process);
         let number = match idle.remove(&client) {
             Some((number, since_ns)) if since_ns < operation.invoked.time_ns => number,
-            _ => {
-                count += 1;
-                count - 1
-            }
+            _ if used.insert(operation.process) => operation.process,
+            _ => spare.next().unwrap_or_default(),
         };
         idle.extend(
             operation

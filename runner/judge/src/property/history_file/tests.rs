@@ -190,9 +190,9 @@ fn an_export_follows_jepsens_conventions() {
     assert_eq!(
         found,
         json!([
-            [0, "ok", "write", 1],
-            [0, "info", "read", null],
-            [1, "fail", "cas", [2, 3]]
+            [9, "ok", "write", 1],
+            [9, "info", "read", null],
+            [0, "fail", "cas", [2, 3]]
         ])
     );
 }

@@ -1,9 +1,14 @@
 //! The `counter` model: each read lies between the lowest and the highest sum that the additions allow.
 //! Additions that were acknowledged before the read began count, and concurrent or unknown ones may.
 
+use std::collections::BTreeSet;
+
 use chaosrun_language::plan::history::ToleratedAnomaly;
 
-use super::{FINAL_READ, Invariant, ObjectCheck};
+use super::{FINAL_READ, IndexedOperation, Invariant, ObjectCheck};
+
+/// A violation lists this many of the last additions that make up its bound.
+const SHOWN_ADDITIONS: usize = 8;
 
 pub(crate) static COUNTER: Invariant = Invariant {
     operations: &["add", "read", FINAL_READ],
@@ -44,7 +49,7 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
         acknowledged.extend(add.is_ok().then_some((add.end(), delta)));
     }
     let (attempted, acknowledged) = (RunningSums::new(attempted), RunningSums::new(acknowledged));
-    let mut covered = 0;
+    let (mut covered, mut explained) = (0, BTreeSet::new());
     for (read, is_final) in object.reads() {
         let value = read.integer(&read.result, "the result of a read")?;
         let may_be_stale = object.allows(ToleratedAnomaly::StaleReads) && !is_final;
@@ -62,7 +67,17 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
             _ => continue,
         };
         let why = format!("a read returned {value}, but the counter was at {bound}");
-        object.report_read(names, is_final, why, &[read]);
+        let counts = |add: &IndexedOperation<'_>| match value < lowest {
+            true => add.is_ok() && add.end() < as_of_ns,
+            false => add.start() <= read.end(),
+        };
+        let mut involved = vec![read];
+        // Only the first violation of a kind is shown, and a search for each would take quadratic time.
+        if explained.insert(names) {
+            let adds = object.attempted(&["add"]).into_iter().filter(counts);
+            involved.extend(adds.rev().take(SHOWN_ADDITIONS));
+        }
+        object.report_read(names, is_final, why, &involved);
     }
     object.is_tested |= covered > 0;
     object.unverified += acknowledged.0.len() - covered;

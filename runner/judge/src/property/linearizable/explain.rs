@@ -141,26 +141,73 @@ fn missed_write(
         ));
     }
     let between = |at: &&usize| last_source_ns < Some(start(**at)) && end(**at) < start(read);
-    let mut written = part
-        .ops
-        .iter()
-        .filter(between)
-        .filter_map(|at| history.ops[*at].action.put);
-    let value = written.find(|value| *value != register::ABSENT)?;
-    let returns_later = all.into_iter().any(|at| {
-        let later = &history.ops[at];
-        !later.optional && later.action.guard == RegisterGuard::Is(value) && end(at) >= start(read)
-    });
+    let is_write = |at: &&usize| {
+        history.ops[**at]
+            .action
+            .put
+            .is_some_and(|value| value != register::ABSENT)
+    };
+    let missed = *part.ops.iter().filter(between).find(is_write)?;
+    let value = history.ops[missed].action.put?;
+    let fate = fate_of(history, read, seen, value);
     let (value, seen, client) = (named(value), named(seen), operation(read).client());
-    Some(match returns_later {
-        true => format!(
-            "stale read: client {client} read {seen} after the write of {value} was acknowledged"
-        ),
-        false => format!(
+    Some(match fate {
+        WriteFate::Kept => {
+            format!(
+                "stale read: client {client} read {seen} after the write of {value} was acknowledged"
+            )
+        }
+        WriteFate::Lost => format!(
             "acknowledged write of {value} was lost: client {client} later read {seen}, and {value} was not \
              read again"
         ),
+        WriteFate::Unknown => format!(
+            "stale read or lost write: client {client} read {seen} after the write of {value} was \
+             acknowledged, which later operations do not settle"
+        ),
     })
+}
+
+/// What the later operations show about a write that a read has missed.
+enum WriteFate {
+    Kept,
+    Lost,
+    Unknown,
+}
+
+fn fate_of(history: &SearchHistory<'_>, read: usize, seen: u32, missed: u32) -> WriteFate {
+    let operation = |at: usize| &history.operations[history.kept[at]];
+    let is_later =
+        |at: &usize| *at != read && operation(*at).returned >= Some(operation(read).invoked);
+    let later = Vec::from_iter(
+        (0..history.ops.len())
+            .filter(is_later)
+            .filter(|at| !history.ops[*at].optional),
+    );
+    let saw = |at: usize, value: u32| history.ops[at].action.guard == RegisterGuard::Is(value);
+    let saw_newer =
+        |at: &&usize| matches!(history.ops[**at].action.guard, RegisterGuard::Is(it) if it != seen);
+    let first_newer = later
+        .iter()
+        .filter(saw_newer)
+        .filter_map(|at| operation(*at).returned)
+        .min();
+    // If the old value returns after a newer one, some server has merely been behind.
+    let returns =
+        |at: &usize| saw(*at, seen) && first_newer.is_some_and(|end| end < operation(*at).invoked);
+    if later.iter().any(|at| saw(*at, missed) || returns(at)) {
+        return WriteFate::Kept;
+    }
+    let is_write = |at: &&usize| history.ops[**at].action.put.is_some();
+    match later
+        .iter()
+        .filter(is_write)
+        .min_by_key(|at| operation(**at).invoked)
+    {
+        // A conditional write that succeeds on the old value shows that the newer one is gone.
+        Some(next) if !saw(*next, seen) => WriteFate::Unknown,
+        _ => WriteFate::Lost,
+    }
 }
 
 fn reason(

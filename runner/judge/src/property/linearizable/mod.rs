@@ -32,6 +32,7 @@
 mod anomaly;
 pub mod counterexample;
 mod explain;
+mod origin;
 pub mod queue;
 pub mod register;
 mod set;
@@ -39,6 +40,8 @@ mod strings;
 pub mod values;
 pub mod wing_gong;
 
+#[cfg(test)]
+mod reason_tests;
 #[cfg(test)]
 mod tests;
 
@@ -195,7 +198,15 @@ impl LinearizableChecker {
             "" => String::new(),
             object => format!("object `{object}`: "),
         };
-        let reason = format!("{of}{}", violation.why);
+        let source = origin::explain(self.model, operations, violation.operation);
+        let mut reason = format!("{of}{}", violation.why);
+        reason.extend(source.as_ref().map(|(_, why)| format!("; {why}")));
+        reason.extend(self.recorder.server(violation.operation).map(|server| {
+            format!(
+                " ({server} answered the {})",
+                operations[violation.operation].f
+            )
+        }));
         let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
         failed.seqs.push(operation.invoked.seq);
         let end = operation.returned.unwrap_or(operation.invoked);
@@ -205,7 +216,7 @@ impl LinearizableChecker {
             node: Some(operation.node.clone()),
         });
         for (label, indices) in &violation.shown {
-            let lines: Vec<String> = indices.iter().map(|at| operations[*at].line()).collect();
+            let lines: Vec<String> = indices.iter().map(|at| self.recorder.line(*at)).collect();
             failed = failed.evidence(label, lines.join("\n"));
             if let Some(info) = violation.part.filter(|_| *label == COUNTEREXAMPLE_LABEL) {
                 let mut indices = indices.clone();
@@ -213,7 +224,7 @@ impl LinearizableChecker {
                 let part = HistoryExcerpt {
                     operations: indices
                         .iter()
-                        .map(|at| operations[*at].to_report())
+                        .map(|at| self.recorder.to_report(*at))
                         .collect(),
                     whatever_before: info.whatever_before,
                     minimal: info.minimal,
@@ -223,7 +234,12 @@ impl LinearizableChecker {
                 }
             }
         }
-        failed
+        match source {
+            Some((index, _)) => {
+                failed.evidence("where the value came from", self.recorder.line(index))
+            }
+            None => failed,
+        }
     }
 
     /// The kind of the first violation, and the kinds in all objects, each with an operation that shows it.
@@ -302,7 +318,7 @@ impl LinearizableChecker {
         if let Some(violation) = &self.violation {
             let (first, others) = self.anomalies(violation, end);
             let describe = |(kind, index): (&OrderAnomaly, &usize)| {
-                (kind.name().to_owned(), operations[*index].line())
+                (kind.name().to_owned(), self.recorder.line(*index))
             };
             let failed = self.failed(violation).anomaly(first.name());
             return with_symptoms(failed, &others.iter().map(describe).collect());

@@ -113,18 +113,24 @@ function callSitesOf(rows) {
   if (!rows.length) return h('p', {}, 'The search has recorded no call sites.');
   const tried = rows.filter((row) => row.tried > 0).length;
   const sum = (key) => rows.reduce((total, row) => total + row[key], 0);
+  const calls = new Map();
+  for (const row of rows) {
+    const key = JSON.stringify([row.program, row.syscall, row.file, row.port]);
+    const known = calls.get(key) ?? { ...row, sites: 0, tried: 0, faults: 0 };
+    calls.set(key, { ...known, sites: known.sites + 1, tried: known.tried + row.tried, faults: known.faults + row.faults });
+  }
   return [
     h('p', {}, h('b', {}, `${count(tried)} of ${counted(rows.length, 'call site')}`),
       `, with ${count(sum('tried'))} of ${counted(sum('faults'), 'possible fault')}`),
     table({
       label: 'Call sites',
-      rows,
+      rows: [...calls.values()],
       columns: [
         { title: 'Program', value: (row) => row.program },
         { title: 'Call', value: (row) => row.syscall },
         { title: 'File or port', value: (row) => `${row.file ?? row.port ?? ''}` },
         { ...numbers('Tried', 'tried'), cell: (row) => `${count(row.tried)} of ${count(row.faults)}` },
-        { title: 'Site', kind: 'number less', value: (row) => row.site },
+        numbers('Sites', 'sites'),
       ],
     }).element,
   ];

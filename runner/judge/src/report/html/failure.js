@@ -2,14 +2,14 @@
 
 // @ts-check
 /* global h, clockTime, command, evidenceOf, faultDiagrams, moment, runClock, scheduleOf, sourceText, storyOf */
-/* global trafficOf */
+/* global trafficOf, valueDiagram */
 /* exported failureSection */
 
 /**
  * @typedef {{ vtime_ns: number, node: ?string }} TimelinePoint
  * @typedef {{ file: string, line: number, function?: ?string }} FileLocation
  * @typedef {FileLocation & { first: number, lines: string[] }} SourceExcerpt
- * @typedef {{ label: string, text: string }} Evidence
+ * @typedef {{ label: string, text: string, part?: { operations: HistoryOperation[] } }} Evidence
  */
 
 /**
@@ -27,6 +27,7 @@
  * @typedef {Object} Finding
  * @property {string} property
  * @property {string} summary
+ * @property {TimelinePoint} moment
  * @property {Evidence[]} evidence
  * @property {{ minimal: boolean, steps: FaultStep[] }} faults
  * @property {{ symptom?: string, faults?: string[], site?: string }} [signature]
@@ -39,7 +40,7 @@
  * @property {PropertyResult[]} report.properties
  * @property {Finding[]} report.findings
  * @property {Record<string, { lines: string[] }>} sources The scenario's files.
- * @property {?TrafficTimeline} timeline
+ * @property {?(TimelineMarks & TrafficTimeline)} timeline
  * @property {string[][][]} commands Pairs of title and command line, for each finding.
  */
 
@@ -87,12 +88,15 @@ function failureSection(run, title, timeline) {
     const property = failed.find((one) => one.name === name) ?? failed[0];
     const index = run.report.findings.findIndex((one) => one.property === property.name);
     const finding = run.report.findings[index];
-    // The picture of a crash needs the room.
-    if (finding?.evidence?.some((one) => one.label === 'file operations')) {
+    // The pictures of a crash and of a history need the room.
+    if (finding?.evidence?.some((one) => one.label === 'file operations' || one.part)) {
       expand.setAttribute('aria-pressed', String(element.classList.toggle('expanded', true)));
     }
     const message = (finding ?? property).evidence.find((one) => one.label === "the test's message");
-    const evidence = (finding ?? property).evidence.filter((one) => one !== message);
+    // A picture of operations has the one that failed, and the signature the kind of anomaly.
+    const hasPicture = finding?.evidence.some((one) => one.part);
+    const evidence = (finding ?? property).evidence
+      .filter((one) => one !== message && !(hasPicture && ['operation', 'anomaly'].includes(one.label)));
     const schedule = finding ? scheduleOf(finding.faults) : null;
     heading.textContent = choice.value = property.name;
     body.replaceChildren(
@@ -100,13 +104,14 @@ function failureSection(run, title, timeline) {
       h('p', { className: 'context' }, failureTime(property.moment), `${title}, seed ${run.report.run.seed}`),
       message ? '' : signatureOf(finding),
       h('div', { className: 'panels' },
-        message ? h('div', { className: 'cause' }, schedule) : null,
-        sourcePanel(property, run),
-        evidence.length ? h('div', { className: 'evidence', tabIndex: 0 }, evidenceOf(evidence)) : null,
-        message ? null : schedule),
+        h('div', { className: 'cause' }, schedule),
+        // The declaration of a workload says nothing about its history.
+        hasPicture ? null : sourcePanel(property, run),
+        evidence.length ? h('div', { className: 'evidence', tabIndex: 0 }, evidenceOf(evidence)) : null),
       commandTabs(run.commands[index] ?? [['Rerun', run.report.run.command]]));
     story.replaceChildren((finding && storyOf(finding, timeline.look.bind(timeline))) ?? '');
-    diagrams.replaceChildren(finding ? faultDiagrams(finding.faults, trafficOf(run.timeline)) : '');
+    diagrams.replaceChildren(
+      ...(finding ? [valueDiagram(finding, run.timeline), faultDiagrams(finding.faults, trafficOf(run.timeline))] : []));
     revealFailure(body);
     if (property.moment) timeline.showFailure(property.moment);
   }

@@ -111,7 +111,7 @@ function evidenceOf(evidence) {
     h('h3', {}, one.label || 'evidence'),
     one.part ? historyDrawing(one.part) : null,
     one.cycle ? cycleDrawing(one.cycle) : null,
-    h('pre', { tabIndex: 0 }, one.text)));
+    one.part ? null : h('pre', { tabIndex: 0 }, one.text)));
 }
 
 /** What happened before a failure, oldest first. */
@@ -141,7 +141,7 @@ function scheduleOf(faults) {
   const reduced = original_count > steps.length ? `${share}, not shown to be minimal` : `${count(steps.length)}, not minimized`;
   const title = minimal ? 'Removing any one made this run stop failing' : null;
   return h('div', { className: 'schedule' },
-    h('h3', { title }, minimal ? `Necessary faults: ${share}` : `Faults before the failure: ${reduced}`),
+    h('h3', { title }, minimal ? `Necessary faults: ${count(steps.length)} (of ${count(original_count)} injected)` : `Faults before the failure: ${reduced}`),
     h('pre', { tabIndex: 0 }, steps.map((step) => h('div', { title: step.fault },
       h('div', {}, clockLabel(step.at_ns), ' ', h('b', {}, step.description ?? step.fault)),
       (step.first_errors ?? []).map((error) => h('div', { className: 'error' }, clockLabel(error.at_ns), ` then on ${error.node}: ${error.line}`))))));

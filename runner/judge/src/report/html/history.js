@@ -2,6 +2,8 @@
 
 const OPERATION_HEIGHT = 30;
 const OPERATION_UNIT = 74;
+/** Bars are wide enough for labels of up to this length. */
+const LABEL_CHARS = 44;
 
 /** Draws a part of a history: a row for each client, a bar for each operation. */
 function historyDrawing(part) {
@@ -12,7 +14,10 @@ function historyDrawing(part) {
   const moments = operations.flatMap((one) => [one.invoked_ns, one.returned_ns]);
   const known = [...new Set(moments.filter((at) => at !== null))].sort((a, b) => a - b);
   const left = 12 + 7.2 * Math.max(...clients.map((name) => name.length));
-  const x = (at) => left + OPERATION_UNIT * (at === null ? known.length : known.indexOf(at));
+  const rank = (at) => (at === null ? known.length : known.indexOf(at));
+  const needed = (one) => (6.7 * Math.min(told(one).length, LABEL_CHARS) + 10) / Math.max(rank(one.returned_ns) - rank(one.invoked_ns), 1);
+  const unit = Math.max(OPERATION_UNIT, ...operations.map(needed));
+  const x = (at) => left + unit * rank(at);
   const width = x(null) + 12;
   const height = clients.length * OPERATION_HEIGHT + 26;
   const rows = clients.map((name, row) => {
@@ -32,7 +37,8 @@ function historyDrawing(part) {
     const open = one.returned_ns === null ? 'open' : '';
     return svg('g', { class: `operation ${open}` }, svg('title', {}, about), bar, text);
   });
-  const title = `${counted(operations.length, 'operation')} with no valid order`;
+  const key = operations[0].key === null ? '' : ` on key ${operations[0].key}`;
+  const title = `${counted(operations.length, 'operation')}${key} with no valid order`;
   const viewBox = `0 0 ${width} ${height}`;
   const drawing = svg('svg', { viewBox, width, height, role: 'img', 'aria-label': title }, rows, bars);
   const list = operations.map((one) => h('li', {}, `${client(one)}: ${told(one)}, ${span(one)}`));
@@ -44,13 +50,13 @@ function historyDrawing(part) {
 }
 
 function client(operation) {
-  return `${operation.node}#${operation.process}`;
+  return `${operation.node}/${operation.process}`;
 }
 
-function told({ f, key, argument, result }) {
-  const given = argument === 'null' ? '' : argument;
-  const asked = key === null ? `${f}(${given})` : `${f} ${key}(${given})`;
-  return result === null ? `${asked} → ?` : `${asked} → ${result}`;
+function told({ f, argument, result, server }) {
+  const asked = argument === 'null' ? f : `${f} ${argument}`;
+  const answer = result === 'null' && argument !== 'null' ? 'ok' : result ?? '?';
+  return `${asked} → ${answer}${server ? ` at ${server}` : ''}`;
 }
 
 function span({ invoked_ns, returned_ns }) {

@@ -8,18 +8,16 @@ function begin() {
   document.getElementById('verdict').append(badge(overview.verdict));
   let runs = null;
   const { exploration } = overview;
-  const hasTests = exploration && overview.findings.some((row) => row.is_test);
-  if (exploration) {
+  if (exploration && overview.findings.length > 1) {
     const open = ({ run, property }) => choose(overview.runs.find((one) => one.number === run), true, property);
-    main.append(searchFindings(overview.findings, open), hasTests ? '' : searchProgress(exploration));
+    main.append(searchFindings(overview.findings, open));
   }
-  if (overview.runs.length > 1) {
-    runs = runsOf(overview, (run) => choose(run, true), true);
-    main.append(runs.element);
-  }
-  main.append(details);
+  const hasFindings = exploration && overview.findings.length > 0;
+  if (exploration && !hasFindings) main.append(searchProgress(exploration));
+  if (overview.runs.length > 1) runs = runsOf(overview, (run) => choose(run, true), true);
+  main.append(...(hasFindings ? [details, runs?.element ?? ''] : [runs?.element ?? '', details]));
   // How it was found is for those who know what was.
-  if (exploration) main.append(hasTests ? searchProgress(exploration) : '', explorationOf(exploration), assertionsOf(overview.assertions));
+  if (exploration) main.append(hasFindings ? searchProgress(exploration) : '', explorationOf(exploration), assertionsOf(overview.assertions));
   const named = () => overview.runs.find((run) => location.hash === `#run=${run.number}`);
   const choose = async (run, asked, property) => {
     if (runs) runs.mark(run.number);
@@ -49,6 +47,7 @@ function searchFindings(rows, open) {
     rows,
     columns: [
       { title: 'Property', kind: 'name', value: (row) => row.property, cell: link },
+      { title: 'What happened', kind: 'why', value: (row) => row.summary },
       { ...numbers('Faults', 'faults'), cell: (row) => `${count(row.faults)}${row.minimal ? ' necessary' : ''}` },
       numbers('Timelines', 'timelines'),
     ],

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use super::json::bounded;
 use crate::outcome::event::RunEvent;
-use crate::outcome::finding::{Finding, TEST_MESSAGE};
+use crate::outcome::finding::Finding;
 use crate::outcome::model::{ReportDocument, RunReport};
 use crate::outcome::text;
 
@@ -58,6 +58,7 @@ const SCRIPT: &str = concat!(
     include_str!("explored.js"),
     include_str!("requests.js"),
     include_str!("sequence.js"),
+    include_str!("values.js"),
     include_str!("failure.js"),
     include_str!("main.js"),
 );
@@ -171,7 +172,7 @@ fn search_findings(document: &ReportDocument, listed: &[usize]) -> Value {
                 "property": text::short_line(&finding.property),
                 "faults": finding.faults.steps.len(),
                 "minimal": finding.faults.minimal,
-                "is_test": finding.evidence.iter().any(|it| it.label == TEST_MESSAGE),
+                "summary": text::short_line(&finding.summary),
                 "timelines": finding.seen_in_timelines,
             })
         })

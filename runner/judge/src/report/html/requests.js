@@ -8,6 +8,7 @@
  * @typedef {Object} NodeRequest
  * @property {number} at
  * @property {number} end
+ * @property {?number} replied When the server sent the reply.
  * @property {number} from
  * @property {?number} to
  * @property {string} address
@@ -22,8 +23,9 @@
 
 /**
  * @typedef {{ from: number, to: ?number, name: string, nodes: number[] }} FaultSpan
- * @typedef {{ rows: NodeRequest[], left_out: number, nodes: string[], faults: FaultSpan[] }} Traffic
- * @typedef {{ nodes: string[], faults: { spans: FaultSpan[] }, requests: Traffic }} TrafficTimeline
+ * @typedef {{ rows: NodeRequest[], left_out: number, values: [string, string[]][], sightings: ValueSighting[] }} Requests
+ * @typedef {Requests & { nodes: string[], faults: FaultSpan[] }} Traffic
+ * @typedef {{ nodes: string[], faults: { spans: FaultSpan[] }, requests: Requests }} TrafficTimeline
  */
 
 /** The most rows that the table shows at once. */
@@ -38,6 +40,8 @@ const OUTCOME_WORDS = {
   unreachable: 'no connection',
   reset: 'connection reset',
   error: 'error',
+  cancelled: 'cancelled by the client',
+  undecoded: 'not decoded, so the outcome is unknown',
 };
 
 /**
@@ -51,7 +55,7 @@ function trafficOf(timeline) {
 
 /** @param {NodeRequest} request */
 function isUnusual(request) {
-  return request.outcome in OUTCOME_WORDS || request.repeats !== null;
+  return (request.outcome in OUTCOME_WORDS && request.outcome !== 'undecoded') || request.repeats !== null;
 }
 
 /**

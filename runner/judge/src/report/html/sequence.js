@@ -2,7 +2,7 @@
 
 // @ts-check
 /* global h, clockLabel, isUnusual, marksOf, section, serverOf */
-/* exported faultDiagrams */
+/* exported drawSteps, faultDiagrams, faultStep */
 
 /** @typedef {{ at_ns: number, fault: string, description?: string }} FaultStep */
 
@@ -14,6 +14,8 @@ const MAX_UNUSUAL = 6;
 const LEAD_REQUESTS = 4;
 /** Faults that are closer together share a diagram. */
 const SAME_DIAGRAM_NS = 2e9;
+/** Later requests have little to do with a fault. */
+const EFFECT_NS = 15e9;
 
 /**
  * Adds to requests what explains them: what their clients did just before and after, the request that the client was
@@ -65,46 +67,72 @@ function requestsAround(traffic, from, until, nodes) {
 }
 
 /**
- * Draws requests, replies and faults in time order, with a column for each node.
+ * @typedef {Object} DiagramStep An arrow between two nodes, or a note across all.
+ * @property {number} at
+ * @property {string} kind
+ * @property {(string | HTMLElement)[]} label
+ * @property {[string, string]} [ends] The sender and the receiver.
+ */
+
+/**
+ * Draws steps in time order, with a column for each node.
+ * @param {DiagramStep[]} steps
+ * @returns {HTMLElement}
+ */
+function drawSteps(steps) {
+  const sorted = [...steps].sort((a, b) => a.at - b.at);
+  const names = [...new Set(sorted.flatMap((step) => step.ends ?? []))];
+  /** @type {(step: DiagramStep) => HTMLElement} */
+  const draw = ({ kind, label, ends }) => {
+    if (!ends) return h('div', { className: kind }, label);
+    const [start, end] = ends.map((name) => ((names.indexOf(name) + 0.5) / names.length) * 100);
+    const line = h('div', { className: `arrow ${kind} ${end < start ? 'left' : 'right'}` });
+    const text = h('div', { className: 'label' }, h('span', {}, h('i', {}, `${ends[0]} → ${ends[1]} `), label));
+    line.style.marginLeft = text.style.marginLeft = `${Math.min(start, end)}%`;
+    line.style.width = `${Math.abs(end - start)}%`;
+    return h('div', {}, text, line);
+  };
+  const lines = sorted.map((step) => h('li', {}, clockLabel(step.at), draw(step)));
+  const heads = h('div', { className: 'heads' }, names.map((name) => h('b', {}, name)));
+  const diagram = h('div', { className: 'sequence' }, heads, h('ol', {}, lines));
+  diagram.style.setProperty('--columns', String(Math.max(names.length, 1)));
+  return h('div', { className: 'scrolls' }, diagram);
+}
+
+/**
+ * @param {FaultStep} fault
+ * @returns {DiagramStep}
+ */
+function faultStep(fault) {
+  return { at: fault.at_ns, kind: 'strike', label: [`↯ ${fault.description ?? fault.fault}`] };
+}
+
+/**
+ * Draws requests, replies and faults.
  * @param {NodeRequest[]} requests
  * @param {FaultStep[]} faults
  * @param {Traffic} traffic
  * @returns {HTMLElement}
  */
 function sequenceDiagram(requests, faults, traffic) {
-  const names = [...new Set(requests.flatMap((row) => [traffic.nodes[row.from], serverOf(row, traffic)]))];
-  /** @type {(column: number) => number} */
-  const center = (column) => ((column + 0.5) / names.length) * 100;
-  /** @type {(from: string, to: string, kind: string, ...label: (string | HTMLElement)[]) => HTMLElement} */
-  const arrow = (from, to, kind, ...label) => {
-    const [start, end] = [from, to].map((name) => center(names.indexOf(name)));
-    const line = h('div', { className: `arrow ${kind} ${end < start ? 'left' : 'right'}` });
-    const text = h('div', { className: 'label' }, h('span', {}, h('i', {}, `${from} → ${to} `), label));
-    line.style.marginLeft = text.style.marginLeft = `${Math.min(start, end)}%`;
-    line.style.width = `${Math.abs(end - start)}%`;
-    return h('div', {}, text, line);
-  };
-  /** @type {[number, HTMLElement][]} */
-  const steps = faults.map((step) => [step.at_ns, h('div', { className: 'strike' }, `↯ ${step.description ?? step.fault}`)]);
+  const steps = faults.map(faultStep);
+  const times = [...requests.map((row) => row.at), ...faults.map((step) => step.at_ns)];
   for (const row of requests) {
     const [client, server] = [traffic.nodes[row.from], serverOf(row, traffic)];
     const marks = marksOf(row, traffic);
     const repeat = row.repeats === null ? '' : h('b', {}, ` ${marks.shift()}`);
     const trouble = marks.length ? h('b', {}, ` ${marks.join('; ')}`) : '';
     const reply = row.outcome === 'pending' ? '' : row.reply;
+    // A reply that the client did not receive may have been sent after it had given up.
+    const replyAt = ['answered', 'error'].includes(row.outcome) ? row.end : row.replied ?? row.end;
     // A reply gets its own arrow only if something happened in between.
-    const isApart = [...requests.map((other) => other.at), ...faults.map((step) => step.at_ns)]
-      .some((at) => at > row.at && at < row.end) && reply;
+    const isApart = Boolean(reply) && (replyAt > row.end || times.some((at) => at > row.at && at < replyAt));
     const kind = trouble ? 'troubled' : '';
     const ending = isApart ? [] : [reply ? h('small', {}, ` ⇒ ${reply}`) : '', trouble];
-    steps.push([row.at, arrow(client, server, isApart ? '' : kind, row.text, repeat, ...ending)]);
-    if (isApart) steps.push([row.end, arrow(server, client, `reply ${kind}`, h('small', {}, reply), trouble)]);
+    steps.push({ at: row.at, ends: [client, server], kind: isApart ? '' : kind, label: [row.text, repeat, ...ending] });
+    if (isApart) steps.push({ at: replyAt, ends: [server, client], kind: `reply ${kind}`, label: [h('small', {}, reply), trouble] });
   }
-  const lines = steps.sort((a, b) => a[0] - b[0]).map(([at, step]) => h('li', {}, clockLabel(at), step));
-  const heads = h('div', { className: 'heads' }, names.map((name) => h('b', {}, name)));
-  const diagram = h('div', { className: 'sequence' }, heads, h('ol', {}, lines));
-  diagram.style.setProperty('--columns', String(names.length));
-  return h('div', { className: 'scrolls' }, diagram);
+  return drawSteps(steps);
 }
 
 /**
@@ -122,7 +150,7 @@ function faultDiagrams({ minimal, steps }, traffic) {
   }
   const diagrams = groups.slice(0, MAX_DIAGRAMS).flatMap((group, index) => {
     const spans = traffic.faults.filter((span) => group.some((step) => step.at_ns === span.from));
-    const until = groups[index + 1]?.[0].at_ns ?? Infinity;
+    const until = Math.min(groups[index + 1]?.[0].at_ns ?? Infinity, group[group.length - 1].at_ns + EFFECT_NS);
     const requests = requestsAround(traffic, group[0].at_ns, until, spans.flatMap((span) => span.nodes));
     return requests.some((row) => row.protocol !== 'TCP') ? [sequenceDiagram(requests, group, traffic)] : [];
   });

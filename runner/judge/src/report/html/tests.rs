@@ -123,7 +123,5 @@ fn a_sweep_of_many_seeds_stays_under_the_bound_and_shows_failures() {
 fn a_search_is_summarized_by_its_findings() {
     let page = page(&sample::of(sample::failing()), Path::new("nowhere"));
     assert!(page.contains("<h1>1 property failed in a search of "));
-    assert!(page.contains(
-        r#""faults":2,"is_test":false,"minimal":true,"property":"election safety","run":0"#
-    ));
+    assert!(page.contains(r#""faults":2,"minimal":true,"property":"election safety","run":0"#));
 }

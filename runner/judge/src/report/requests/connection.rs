@@ -7,12 +7,14 @@ use std::net::SocketAddr;
 use etherparse::TcpSlice;
 
 use super::decoder::{Decoder, MessageKind, MessageText, Side, Step, recognize};
+use super::values::{self, SightingPlace, ValueSighting};
 use super::{NodeRequest, RequestOutcome};
 use crate::outcome::time::counted;
 
 /// Beyond these limits, a connection is no longer decoded.
 const MAX_BUFFER_BYTES: usize = 16 << 10;
 const MAX_EXCHANGES: usize = 1_000;
+const MAX_SIGHTINGS: usize = 256;
 /// Linux delays an acknowledgement by at most this long.
 const MAX_ACK_DELAY_NS: u64 = 200_000_000;
 /// A request on an open connection counts as unanswered after this long.
@@ -34,6 +36,8 @@ struct TcpDirection {
     decoded: u64,
     buffer: Vec<u8>,
     text: MessageText,
+    /// When its last new bytes were sent.
+    sent_ns: u64,
 }
 
 impl TcpDirection {
@@ -63,12 +67,24 @@ struct Message {
 struct Exchange {
     request: Message,
     reply: Option<Message>,
+    /// The stream, if the protocol interleaves requests.
+    stream: Option<u32>,
+    /// When the client gave up on the stream.
+    cancelled_ns: Option<u64>,
+    /// Whether the decoder lost track before the reply.
+    is_undecoded: bool,
+}
+
+impl Exchange {
+    const fn is_open(&self) -> bool {
+        self.reply.is_none() && self.cancelled_ns.is_none()
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    client: usize,
-    server: SocketAddr,
+    pub client: usize,
+    pub server: SocketAddr,
     first_ns: u64,
     pub last_ns: u64,
     streams: [TcpDirection; 2],
@@ -76,10 +92,15 @@ pub(super) struct Connection {
     /// The time from which the connection is not decoded.
     opaque_ns: Option<u64>,
     exchanges: VecDeque<Exchange>,
+    /// Whether any whole request has been decoded.
+    has_requests: bool,
     /// The first FIN or RST, with its sender.
     closed: Option<(u64, Side)>,
     /// Whether that was an RST.
     was_reset: bool,
+    /// Whether the request that the client is still sending has been answered already.
+    is_answered_early: bool,
+    pub sightings: Vec<ValueSighting>,
 }
 
 impl Connection {
@@ -93,8 +114,11 @@ impl Connection {
             decoder: None,
             opaque_ns: None,
             exchanges: VecDeque::new(),
+            has_requests: false,
             closed: None,
             was_reset: false,
+            is_answered_early: false,
+            sightings: Vec::new(),
         }
     }
 
@@ -102,8 +126,15 @@ impl Connection {
         self.streams[Side::Client as usize].initial_sequence == Some(syn.tcp.sequence_number())
     }
 
-    /// Adds a segment that `side` sent, and appends the requests whose outcome is now certain.
-    pub fn add(&mut self, side: Side, segment: &TcpSegment<'_>, done: &mut Vec<NodeRequest>) {
+    /// Adds a segment that `side` sent, and appends the requests whose outcome is now certain. It looks for
+    /// the `followed` values.
+    pub fn add(
+        &mut self,
+        side: Side,
+        segment: &TcpSegment<'_>,
+        followed: &[String],
+        done: &mut Vec<NodeRequest>,
+    ) {
         let (tcp, own) = (&segment.tcp, side as usize);
         self.last_ns = self.last_ns.max(segment.at);
         if tcp.syn() {
@@ -123,19 +154,56 @@ impl Connection {
             .offset(tcp.sequence_number())
             .filter(|_| !tcp.rst())
         {
+            self.look_for(followed, side, start, segment);
             self.add_bytes(side, start, segment);
         }
         if (tcp.fin() || tcp.rst()) && self.closed.is_none() {
             (self.closed, self.was_reset) = (Some((segment.at, side)), tcp.rst());
         }
         let acknowledged = self.streams[Side::Server as usize].acknowledged;
-        let is_settled = |it: &mut Exchange| {
-            it.reply
-                .as_ref()
-                .is_some_and(|reply| reply.end <= acknowledged)
+        let is_settled = |it: &Exchange| {
+            it.cancelled_ns.is_some()
+                || it
+                    .reply
+                    .as_ref()
+                    .is_some_and(|reply| reply.end <= acknowledged)
         };
-        while let Some(exchange) = self.exchanges.pop_front_if(is_settled) {
+        while let Some(index) = self.exchanges.iter().position(is_settled)
+            && let Some(exchange) = self.exchanges.remove(index)
+        {
             done.extend(self.request(exchange, segment.at));
+        }
+    }
+
+    /// Notes the values in the new bytes of a segment, and the arrival of those that it repeats.
+    fn look_for(&mut self, followed: &[String], side: Side, start: u64, segment: &TcpSegment<'_>) {
+        let payload = segment.tcp.payload();
+        let offsets = start..start + payload.len() as u64;
+        for known in self
+            .sightings
+            .iter_mut()
+            .filter(|it| it.side == side && offsets.contains(&it.offset))
+        {
+            known.arrives = known.arrives.or(segment.arrives);
+        }
+        let known = self.streams[side as usize]
+            .sent
+            .clamp(offsets.start, offsets.end);
+        let new = &payload[(known - start) as usize..];
+        for value in followed {
+            if let Some(position) = values::find(new, value)
+                && self.sightings.len() < MAX_SIGHTINGS
+            {
+                self.sightings.push(ValueSighting {
+                    value: value.clone(),
+                    side,
+                    offset: known + position as u64,
+                    at: segment.at,
+                    arrives: segment.arrives,
+                    excerpt: values::excerpt(new, position, value.len()),
+                    place: SightingPlace::Undecoded,
+                });
+            }
         }
     }
 
@@ -149,10 +217,12 @@ impl Connection {
         if is_new {
             let known = stream.sent.max(stream.decoded).clamp(start, end);
             stream.buffer.extend(&payload[(known - start) as usize..]);
-            stream.sent = end;
+            (stream.sent, stream.sent_ns) = (end, segment.at);
             if has_gap || self.opaque_ns.is_some() || !self.decode(side, segment.at) {
                 self.opaque_ns.get_or_insert(segment.at);
-                self.exchanges.retain(|exchange| exchange.reply.is_some());
+                self.exchanges
+                    .iter_mut()
+                    .for_each(|it| it.is_undecoded = it.is_open());
                 self.streams[side as usize].buffer = Vec::new();
             }
         }
@@ -197,9 +267,17 @@ impl Connection {
                 Step::End(length, kind) => (length, Some(kind)),
             };
             used += length;
-            stream.decoded += length as u64;
-            if let Some(kind) = kind {
-                self.end_message(side, kind, at);
+            let offsets = stream.decoded..stream.decoded + length as u64;
+            stream.decoded = offsets.end;
+            for sighting in self
+                .sightings
+                .iter_mut()
+                .filter(|it| it.side == side && offsets.contains(&it.offset))
+            {
+                sighting.place = SightingPlace::InMessage(decoder.stream());
+            }
+            if kind.is_some_and(|kind| !self.end_message(side, kind, at)) {
+                return false;
             }
         }
         buffer.drain(..used.min(buffer.len()));
@@ -208,33 +286,106 @@ impl Connection {
         fits
     }
 
-    fn end_message(&mut self, side: Side, kind: MessageKind, sent_ns: u64) {
+    /// Takes the message that a side has been sending.
+    fn take_message(&mut self, side: Side, kind: MessageKind, sent_ns: u64) -> Message {
         let stream = &mut self.streams[side as usize];
-        let text = std::mem::take(&mut stream.text);
-        let message = Message {
+        Message {
             kind,
-            text,
+            text: std::mem::take(&mut stream.text),
             sent_ns,
             end: stream.decoded,
             arrives: None,
-        };
-        if side == Side::Client {
-            self.exchanges.push_back(Exchange {
-                request: message,
-                reply: None,
-            });
-        } else if kind != MessageKind::Unsolicited {
-            let answered = self
-                .exchanges
-                .partition_point(|exchange| exchange.reply.is_some());
-            if let Some(exchange) = self.exchanges.get_mut(answered) {
-                exchange.reply = Some(message);
-            }
         }
     }
 
+    /// Assigns the values in the message that has just ended to the exchange with this request.
+    fn place_sightings(&mut self, side: Side, stream: Option<u32>, request: Option<String>) {
+        let place = request.map_or(SightingPlace::Undecoded, SightingPlace::InExchange);
+        let is_inside = |it: &&mut ValueSighting| {
+            it.side == side && it.place == SightingPlace::InMessage(stream)
+        };
+        self.sightings
+            .iter_mut()
+            .filter(is_inside)
+            .for_each(|it| it.place = place.clone());
+    }
+
+    fn add_request(&mut self, request: Message, stream: Option<u32>) {
+        self.place_sightings(
+            Side::Client,
+            stream,
+            Some(request.text.shown.trim().to_owned()),
+        );
+        self.has_requests = true;
+        self.exchanges.push_back(Exchange {
+            request,
+            reply: None,
+            stream,
+            cancelled_ns: None,
+            is_undecoded: false,
+        });
+    }
+
+    /// Pairs a message with its request. Returns `false` for a success that answers none, after which no
+    /// pair could be trusted.
+    fn end_message(&mut self, side: Side, kind: MessageKind, sent_ns: u64) -> bool {
+        let message = self.take_message(side, kind, sent_ns);
+        let stream = self.decoder.as_ref().and_then(|decoder| decoder.stream());
+        let is_awaited = |it: &Exchange| it.is_open() && it.stream == stream;
+        match (side, kind) {
+            (_, MessageKind::Unsolicited) => self.place_sightings(side, stream, None),
+            (_, MessageKind::Cancel) => {
+                let cancelled = self.exchanges.iter_mut().filter(|it| is_awaited(it));
+                cancelled.for_each(|it| it.cancelled_ns = Some(sent_ns));
+            }
+            (Side::Client, _) if std::mem::take(&mut self.is_answered_early) => {
+                self.place_sightings(side, stream, None)
+            }
+            (Side::Client, _) => self.add_request(message, stream),
+            (Side::Server, _) => {
+                let is_sending = !self.streams[Side::Client as usize].text.shown.is_empty();
+                let can_be_early = self
+                    .decoder
+                    .as_ref()
+                    .is_some_and(|decoder| decoder.may_reply_early());
+                if !self.exchanges.iter().any(is_awaited)
+                    && is_sending
+                    && can_be_early
+                    && !self.is_answered_early
+                {
+                    let last_ns = self.streams[Side::Client as usize].sent_ns;
+                    let mut request =
+                        self.take_message(Side::Client, MessageKind::Request, last_ns);
+                    request.text.push("(incomplete)");
+                    request.text.is_partial = true;
+                    self.add_request(request, stream);
+                    self.is_answered_early = true;
+                }
+                let Some(exchange) = self.exchanges.iter_mut().find(|it| is_awaited(it)) else {
+                    // A server may say why it closes an idle connection.
+                    return kind == MessageKind::ErrorReply;
+                };
+                let request = exchange.request.text.shown.trim().to_owned();
+                exchange.reply = Some(message);
+                self.place_sightings(side, stream, Some(request));
+            }
+        }
+        true
+    }
+
     /// The entry for an exchange, unless it is an uneventful handshake. The capture is known up to `now`.
-    fn request(&self, Exchange { request, reply }: Exchange, now: u64) -> Option<NodeRequest> {
+    fn request(&self, exchange: Exchange, now: u64) -> Option<NodeRequest> {
+        let Exchange {
+            request,
+            reply,
+            stream,
+            cancelled_ns,
+            is_undecoded,
+        } = exchange;
+        let is_replying = match (stream, &self.decoder) {
+            (Some(stream), Some(decoder)) => decoder.is_replying(stream),
+            _ => !self.streams[Side::Server as usize].text.shown.is_empty(),
+        };
         let is_received = |message: &Message, sender: Side| {
             let may_be_delayed =
                 |at: u64| self.closed.is_none() && now <= at.saturating_add(MAX_ACK_DELAY_NS);
@@ -252,13 +403,13 @@ impl Connection {
                 RequestOutcome::Error
             }
             (Some(_), _) => RequestOutcome::Answered,
+            _ if is_undecoded => RequestOutcome::Undecoded,
+            _ if cancelled_ns.is_some() => RequestOutcome::Cancelled,
             _ if self.closed.is_none() && now < request.sent_ns.saturating_add(PATIENCE_NS) => {
                 RequestOutcome::Pending
             }
             // A reply that is still streaming, such as a watch.
-            (_, None) if self.closed.is_none() && !self.streams[1].text.shown.is_empty() => {
-                RequestOutcome::Pending
-            }
+            (_, None) if self.closed.is_none() && is_replying => RequestOutcome::Pending,
             (_, Some(MessageKind::Reply)) if request.kind == MessageKind::Request => {
                 RequestOutcome::ReplyLost
             }
@@ -270,7 +421,9 @@ impl Connection {
         let end = heard.map(|reply| reply.arrives.unwrap_or(reply.sent_ns));
         (request.kind == MessageKind::Request || !outcome.is_ordinary()).then(|| NodeRequest {
             at: request.sent_ns,
+            replied: reply.as_ref().map(|reply| reply.sent_ns),
             end: end
+                .or(cancelled_ns)
                 .or(self.closed.map(|(at, _)| at))
                 .unwrap_or(now)
                 .max(request.sent_ns),
@@ -283,7 +436,10 @@ impl Connection {
                 .as_ref()
                 .map_or("", |reply| reply.text.shown.trim())
                 .to_owned(),
-            abandoned: end.is_none() && matches!(self.closed, Some((_, Side::Client))),
+            abandoned: end.is_none()
+                && !is_undecoded
+                && cancelled_ns.is_none()
+                && matches!(self.closed, Some((_, Side::Client))),
             identity: request
                 .text
                 .identity()
@@ -302,6 +458,7 @@ impl Connection {
             protocol: "TCP",
             text: format!("connect to port {}", self.server.port()),
             reply: String::new(),
+            replied: None,
             outcome,
             abandoned: false,
             identity: None,
@@ -317,6 +474,17 @@ impl Connection {
         let [client, server] = &self.streams;
         if self.opaque_ns.is_none() && client.decoded > 0 {
             return;
+        }
+        if let Some(at) = self.opaque_ns
+            && self.has_requests
+        {
+            let text = "the rest of this connection is not decoded".to_owned();
+            done.push(NodeRequest {
+                at,
+                end: at,
+                text,
+                ..self.entry(RequestOutcome::Undecoded)
+            });
         }
         let is_accepted =
             server.initial_sequence.is_some() && (client.sent > 0 || self.closed.is_some());

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hasher};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use super::{http, mysql, postgres, redis};
+use super::{http, http2, mysql, postgres, redis};
 
 /// The most that a decoder reads of one length-prefixed unit. It skips the rest.
 pub(super) const MAX_READ_BYTES: usize = 4096;
@@ -27,6 +27,8 @@ pub(super) enum MessageKind {
     ErrorReply,
     /// A message that belongs to no request.
     Unsolicited,
+    /// The client has given up on the request of this stream.
+    Cancel,
 }
 
 /// What a decoder made of the first bytes of a stream. Lengths may exceed the bytes that it was given.
@@ -104,6 +106,21 @@ pub(super) trait Decoder: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Decodes the start of `bytes`, which is not empty. It must not change `text` if it waits.
     fn decode(&mut self, side: Side, bytes: &[u8], text: &mut MessageText) -> Step;
 
+    /// The stream to which the last step belongs, if the protocol interleaves requests.
+    fn stream(&self) -> Option<u32> {
+        None
+    }
+
+    /// Whether a server may answer a request before it has read all of it.
+    fn may_reply_early(&self) -> bool {
+        false
+    }
+
+    /// Whether the reply on a stream has begun, and has yet to end.
+    fn is_replying(&self, _stream: u32) -> bool {
+        false
+    }
+
     /// The kind of the reply that ends when the server closes the connection, if there is one.
     fn reply_at_close(&self) -> Option<MessageKind> {
         None
@@ -118,6 +135,8 @@ pub(super) fn recognize(side: Side, bytes: &[u8]) -> Option<Box<dyn Decoder>> {
             Box::<postgres::PostgresDecoder>::default()
         }
         (Side::Client, [b'*', b'1'..=b'9', ..]) => Box::<redis::RedisDecoder>::default(),
+        (Side::Client, [b'P', b'R', b'I', b' ', ..])
+        | (Side::Server, [0, 0, _, 4, 0, 0, 0, 0, 0, ..]) => Box::<http2::Http2Decoder>::default(),
         (Side::Client, [b'A'..=b'Z', ..]) => Box::<http::HttpDecoder>::default(),
         _ => return None,
     })

@@ -167,6 +167,10 @@ impl Decoder for HttpDecoder {
         }
     }
 
+    fn may_reply_early(&self) -> bool {
+        true
+    }
+
     fn reply_at_close(&self) -> Option<MessageKind> {
         (self.expected[Side::Server as usize] == Expected::UntilClose).then(|| self.reply_kind())
     }

@@ -1,18 +1,21 @@
 //! The requests between nodes, decoded from a run's packet captures.
 //!
-//! HTTP/1, PostgreSQL, MySQL and Redis are recognized by their first bytes. Any other TCP connection,
+//! HTTP, gRPC, PostgreSQL, MySQL and Redis are recognized by their first bytes. Any other TCP connection,
 //! including an encrypted one, is one entry. Decoders keep only the start of each message, so memory does not
 //! grow with its size.
 
 mod connection;
 mod decoder;
 mod http;
+mod http2;
 mod mysql;
 mod postgres;
+mod protobuf;
 mod redis;
 mod repeats;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -23,13 +26,18 @@ use serde_json::{Value, json};
 
 use self::connection::{Connection, TcpSegment};
 use self::decoder::Side;
+use self::values::{SightingPlace, ValueSighting};
 use super::faults::FaultSpan;
-use crate::outcome::text;
+use crate::outcome::{Finding, text};
 
 /// The number of connections that are followed at once. Beyond it, the least active half is dropped.
 const MAX_CONNECTIONS: usize = 10_000;
 /// The number of requests kept while a capture is read.
 const MAX_REQUESTS: usize = 50_000;
+
+/// The numbers of values that are followed, and of their sightings.
+const MAX_VALUES: usize = 16;
+const MAX_SIGHTINGS: usize = 2_000;
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -53,11 +61,15 @@ enum RequestOutcome {
     Reset,
     /// The capture ends before the outcome is known.
     Pending,
+    /// The client ended the request's stream.
+    Cancelled,
+    /// The decoder lost track, or the connection changed to another protocol.
+    Undecoded,
 }
 
 impl RequestOutcome {
     const fn is_ordinary(self) -> bool {
-        matches!(self, Self::Answered | Self::Pending)
+        matches!(self, Self::Answered | Self::Pending | Self::Undecoded)
     }
 }
 
@@ -68,6 +80,8 @@ struct NodeRequest {
     at: u64,
     /// When the reply arrived or the connection ended.
     end: u64,
+    /// When the server sent the reply, which may be after `end` if it did not arrive.
+    replied: Option<u64>,
     /// The client's node index.
     from: usize,
     #[serde(skip)]
@@ -96,6 +110,11 @@ pub(super) struct RequestLog {
     focus: Vec<u64>,
     left_out: usize,
     now: u64,
+    /// The values of each finding, by its property, and all of them.
+    values: BTreeMap<String, Vec<String>>,
+    followed: Vec<String>,
+    /// Each with the client's node index and the server of its connection.
+    sightings: Vec<(usize, SocketAddr, ValueSighting)>,
 }
 
 impl RequestLog {
@@ -105,6 +124,31 @@ impl RequestLog {
             focus,
             ..Self::default()
         }
+    }
+
+    /// Looks for the values that the findings name.
+    pub fn following(mut self, findings: &[Finding]) -> Self {
+        for finding in findings {
+            let values = values::values_of(finding);
+            for value in &values {
+                if self.followed.len() < MAX_VALUES && !self.followed.contains(value) {
+                    self.followed.push(value.clone());
+                }
+            }
+            self.values.insert(finding.property.clone(), values);
+        }
+        self
+    }
+
+    fn close(&mut self, mut connection: Connection) {
+        let (client, server) = (connection.client, connection.server);
+        let sightings = connection
+            .sightings
+            .drain(..)
+            .take(MAX_SIGHTINGS.saturating_sub(self.sightings.len()));
+        self.sightings
+            .extend(sightings.map(|sighting| (client, server, sighting)));
+        connection.finish(self.now, &mut self.requests);
     }
 
     /// Adds an Ethernet frame that node `from` sent. `arrives` is `None` if it was dropped.
@@ -145,7 +189,7 @@ impl RequestLog {
             ((target, source), Side::Server),
         ] {
             if let Some(connection) = self.connections.get_mut(&key) {
-                connection.add(side, &segment, &mut self.requests);
+                connection.add(side, &segment, &self.followed, &mut self.requests);
                 break;
             }
         }
@@ -181,7 +225,7 @@ impl RequestLog {
             by_age.sort_unstable();
             for (_, key) in &by_age[..MAX_CONNECTIONS / 2] {
                 if let Some(old) = self.connections.remove(key) {
-                    old.finish(self.now, &mut self.requests);
+                    self.close(old);
                 }
             }
         }
@@ -189,14 +233,14 @@ impl RequestLog {
             .connections
             .insert((client, server), Connection::new(from, server, syn))
         {
-            old.finish(self.now, &mut self.requests);
+            self.close(old);
         }
     }
 
     /// Settles the open connections at the end of a capture.
     pub fn end_capture(&mut self) {
         for connection in std::mem::take(&mut self.connections).into_values() {
-            connection.finish(self.now, &mut self.requests);
+            self.close(connection);
         }
         self.now = 0;
         repeats::mark(&mut self.requests);
@@ -235,7 +279,27 @@ impl RequestLog {
             row["fault"] = json!(interrupting_fault(request, to, faults));
             row
         };
-        json!({ "rows": Vec::from_iter(self.requests.iter().map(row)), "left_out": self.left_out })
+        let sighting = |(client, server, it): &(usize, SocketAddr, ValueSighting)| {
+            let request = match &it.place {
+                SightingPlace::InExchange(request) => Some(text::short_line(request)),
+                SightingPlace::Undecoded | SightingPlace::InMessage(_) => None,
+            };
+            json!({
+                "value": it.value, "at": it.at, "arrives": it.arrives, "client": client,
+                "server": self.nodes.get(&server.ip()), "is_reply": it.side == Side::Server,
+                "excerpt": text::short_line(&it.excerpt), "request": request,
+            })
+        };
+        let values = self
+            .values
+            .iter()
+            .map(|(property, values)| json!([text::short_line(property), values]));
+        json!({
+            "rows": Vec::from_iter(self.requests.iter().map(row)),
+            "left_out": self.left_out,
+            "values": Vec::from_iter(values),
+            "sightings": Vec::from_iter(self.sightings.iter().map(sighting)),
+        })
     }
 }
 

@@ -14,6 +14,10 @@ pub(super) struct PostgresDecoder {
     has_started: bool,
     awaits_encryption: bool,
     is_error: bool,
+    /// Whether the last request ended with Sync, and whether that was the one which a COPY makes the server
+    /// ignore.
+    was_synced: bool,
+    is_copying: bool,
     /// The query of each prepared statement.
     statements: BTreeMap<Vec<u8>, Vec<u8>>,
 }
@@ -87,6 +91,11 @@ impl PostgresDecoder {
 
     fn request(&mut self, tag: u8, mut body: &[u8], text: &mut MessageText) -> Option<MessageKind> {
         match tag {
+            b'd' | b'c' | b'f' => {
+                self.is_copying = self.was_synced && text.shown.is_empty();
+                return None;
+            }
+            b'S' if std::mem::take(&mut self.is_copying) => return None,
             b'Q' => text.word(take_string(&mut body)),
             b'S' if text.shown.is_empty() => {
                 text.push("prepare a statement");
@@ -126,7 +135,11 @@ impl PostgresDecoder {
                 while let [field, value @ ..] = take_string(&mut body) {
                     match field {
                         b'V' => is_fatal = value != b"ERROR",
-                        b'S' => text.push([value, b":"].concat()),
+                        b'S' => {
+                            // Poolers and old servers send only this field, which may be translated.
+                            is_fatal |= value == b"FATAL" || value == b"PANIC";
+                            text.push([value, b":"].concat());
+                        }
                         b'M' => text.word(value),
                         _ => {}
                     }
@@ -145,6 +158,10 @@ impl PostgresDecoder {
 impl Decoder for PostgresDecoder {
     fn protocol(&self) -> &'static str {
         "PostgreSQL"
+    }
+
+    fn reply_at_close(&self) -> Option<MessageKind> {
+        self.is_error.then_some(MessageKind::ErrorReply)
     }
 
     fn decode(&mut self, side: Side, bytes: &[u8], text: &mut MessageText) -> Step {
@@ -169,7 +186,9 @@ impl Decoder for PostgresDecoder {
             return Step::Wait;
         };
         let kind = match side {
-            Side::Client => self.request(bytes[0], body, text),
+            Side::Client => self
+                .request(bytes[0], body, text)
+                .inspect(|_| self.was_synced = bytes[0] == b'S'),
             Side::Server => self.reply(bytes[0], body, text),
         };
         let length = 1 + length as usize;

@@ -8,6 +8,9 @@ use crate::outcome::signature::template;
 /// A request that has succeeded this often is routine, such as a poll or `BEGIN`.
 const ROUTINE_SUCCESSES: usize = 3;
 
+/// Two requests that overlap and are closer than this come from different threads.
+const MIN_TIMEOUT_NS: u64 = 50_000_000;
+
 /// Sorts the requests by time, and marks each that equals an earlier one of its client if that one got no
 /// answer, or if requests of its form normally occur once.
 pub(super) fn mark(requests: &mut [NodeRequest]) {
@@ -33,6 +36,10 @@ pub(super) fn mark(requests: &mut [NodeRequest]) {
                 equal.iter().filter(|index| succeeded(**index)).count() >= ROUTINE_SUCCESSES;
             for pair in equal.windows(2) {
                 let earlier = &requests[pair[0]];
+                let later_ns = requests[pair[1]].at;
+                if later_ns < earlier.end && later_ns - earlier.at < MIN_TIMEOUT_NS {
+                    continue;
+                }
                 if is_normally_unique && equal.len() <= singles
                     || !(is_routine || earlier.outcome.is_ordinary())
                 {

@@ -1,3 +1,5 @@
+mod pairing;
+
 use etherparse::PacketBuilder;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -224,7 +226,10 @@ fn mysql() -> Vec<(Side, Vec<u8>)> {
         packet(Server, 3, b"\0\0\0"),
         packet(Client, 0, b"\x03\0\x01SELECT 1"),
         packet(Server, 1, b"\x01"),
-        packet(Server, 2, b"\0a row"),
+        packet(Server, 2, b"\x03def"),
+        packet(Server, 3, b"\xfe\0\0\x02\0"),
+        packet(Server, 4, b"\0a row"),
+        packet(Server, 5, b"\xfe\0\0\x02\0"),
         packet(Client, 0, b"\x16DELETE ?"),
         packet(Server, 1, b"\0\x09\0\0\0"),
         packet(Client, 0, b"\x17\x09\0\0\0\0"),

@@ -107,7 +107,8 @@ impl RunTimeline {
             .iter()
             .flat_map(|finding| &finding.faults.steps);
         Self {
-            requests: RequestLog::around(steps.map(|step| step.at_ns).collect()),
+            requests: RequestLog::around(steps.map(|step| step.at_ns).collect())
+                .following(&report.findings),
             failures: points.chain(found).map(|moment| moment.vtime_ns).collect(),
             ..Self::of_nodes(report.nodes.iter().map(|node| node.name.as_str()))
         }
