@@ -149,6 +149,15 @@ pub struct TracedCall {
     pub site: u32,
 }
 
+impl TracedCall {
+    /// Whether the call is on the client's end of a connection. Only the sites of model 4 and later say so.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_on_client_socket(&self) -> bool {
+        self.port.is_some() && self.site & 1 == 1
+    }
+}
+
 /// What the tracer knows about a running thread. The IDs are not those that the guest uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

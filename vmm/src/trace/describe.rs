@@ -173,6 +173,9 @@ impl<'a> CallDescriber<'a> {
         };
         let mut described =
             DescribedCall::from(self.call(kind, file, port, [target, thread.stack_hash()]));
+        if port.is_some() && model.has(ModelRule::ClientSites) {
+            described.call.site = described.call.site & !1 | (target & 1) as u32;
+        }
         if let Some(CallSubject {
             file: OpenFile::File { syncs_writes, .. },
             opened_as,

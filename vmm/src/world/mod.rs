@@ -367,6 +367,13 @@ impl World {
                 .sum::<u64>()
     }
 
+    /// Each node's part of [`Self::executed`].
+    #[doc(hidden)]
+    pub fn executed_by_node(&self) -> impl Iterator<Item = u64> {
+        let executed = |node: &WorldNode| node.retired().saturating_sub(node.boot_instructions());
+        self.nodes.iter().map(executed)
+    }
+
     /// Starts or ends a PCT pass on every machine that supports one. See
     /// [`Machine::set_pct_pass`](crate::machine::Machine::set_pct_pass).
     pub fn set_pct_pass(&mut self, steps: Option<u32>) {

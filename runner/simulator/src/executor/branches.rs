@@ -215,6 +215,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
             return super::own_start::run((self.spec, self.root), (request, start), observer);
         }
         self.runner.observe_sites(false);
+        self.runner.keep_rests(false);
         self.runner.observed_edges = None;
         // A search's path can lead past a failure that it knows.
         self.runner.survives_failures = request.start_ns.is_some();
@@ -245,11 +246,18 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
             .observed_edges
             .clone_from(&request.observed_edges);
         self.runner.survives_failures = request.survives_failures;
-        let (result, end) = self.run_segment(&start, &request.segment, observer)?;
+        // Once the search has a failure, most further ones repeat it.
+        let is_first_search = request.start_ns.is_some() && !request.survives_failures;
+        self.runner
+            .keep_rests(is_first_search && self.spec.plan.is_tested_stack());
+        let (mut result, end) = self.run_segment(&start, &request.segment, observer)?;
         if request.cache_end && !result.summary.over {
             let end_id = id.child(&request.segment);
             lock(self.cache).insert(end_id, ids.len() + 1, Arc::new(end));
+        } else {
+            drop(end);
         }
+        self.runner.find_suspects(&mut result.causes, observer)?;
         Ok(result)
     }
 

@@ -148,8 +148,8 @@ pub(super) fn run_task(
             run_to_snapshot(power_on()?, request, task.captures, &mut observer)
         }
         (RunRange::From(stored), _) => {
-            let (world, log) = cluster::resume(plan, images, tape, resources(), stored)?;
-            resume_run(setup(world), log, &mut observer)
+            let (world, run) = cluster::resume(plan, images, tape, resources(), stored)?;
+            resume_run(setup(world), run.into_log(), &mut observer)
         }
         (RunRange::Ready(cache), _) => {
             run_cached(cache, plan, images, tape, &resources(), &mut observer)

@@ -22,7 +22,7 @@ use crate::plan::model::ForkSpec;
 use crate::run::injector::{ENVIRONMENT, FaultCall};
 
 #[doc(hidden)]
-pub use self::frugal::minimize_frugally;
+pub use self::frugal::{minimize_frugally, single_fault_candidates};
 #[doc(hidden)]
 pub use self::spans::DenseLayout;
 #[doc(hidden)]
@@ -113,6 +113,10 @@ impl Minimized {
                 return format!(
                     "needs 0 of {all}: the failure also occurs with all of them removed"
                 );
+            }
+            // The run without the fault may have been the one that precedes a search.
+            _ if self.complete && left == 1 && self.tried.total() == 0 => {
+                return format!("needs 1 of {all}: the tests have passed without faults");
             }
             tried if self.complete => {
                 let rest = match tried.out_of_budget {

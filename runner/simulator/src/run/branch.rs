@@ -23,6 +23,7 @@ use super::outside_changes::OutsideChangeProbe;
 use super::peaks::{PeakState, PeakTracker};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
+use super::suspects::RestSnapshots;
 use crate::host_memory::is_shortage;
 use crate::internal::SharedProbe;
 use crate::outcome::exercise::ExerciseAccount;
@@ -51,6 +52,8 @@ pub struct BranchRunner<'a> {
     /// Whether the next branch leaves a trail, and the trail that it may follow.
     pub(crate) leaves_trail: bool,
     pub(crate) earlier_trail: Option<Arc<RunTrail>>,
+    /// Set if the next branch is to find [suspects](Self::find_suspects).
+    rests: Option<RestSnapshots<'a>>,
     /// One for each node, in an exhaustive search.
     exhaustive_probes: Vec<SharedProbe<ExhaustiveProbe>>,
 }
@@ -130,6 +133,7 @@ impl<'a> BranchRunner<'a> {
             most_threads: 0,
             leaves_trail: false,
             earlier_trail: None,
+            rests: None,
             exhaustive_probes: Vec::new(),
         }
     }
@@ -334,6 +338,9 @@ impl<'a> BranchRunner<'a> {
             }
             simulation.mark_trail()?;
             end = simulation.step(observer)?;
+            if let Some(rests) = &mut self.rests {
+                rests.follow(simulation)?;
+            }
             if let Some(sites) = &mut self.sites {
                 let activity = simulation.controller.rare_activity.take();
                 activity
@@ -395,6 +402,25 @@ impl<'a> BranchRunner<'a> {
     /// Sets whether the next branches collect their call sites. That does not affect them.
     pub(crate) fn observe_sites(&mut self, enabled: bool) {
         self.sites = enabled.then(SiteSampler::default);
+    }
+
+    /// Sets whether the next branch keeps the snapshots for [`Self::find_suspects`].
+    pub(crate) fn keep_rests(&mut self, enabled: bool) {
+        self.rests = enabled.then(RestSnapshots::default);
+    }
+
+    /// Narrows down which faults of the last branch have caused the `failures` that its final tests found.
+    pub(crate) fn find_suspects(
+        &mut self,
+        failures: &mut BTreeMap<String, ObservedFailure>,
+        observer: &mut dyn RunObserver,
+    ) -> Result<(), RunError> {
+        let controller = &self.simulation.controller;
+        let is_quiet = controller.since_ready() > controller.injector().quiet_from_ns();
+        match self.rests.take() {
+            Some(rests) if is_quiet => rests.bisect(&mut self.simulation, failures, observer),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn plan(&self) -> &Plan {

@@ -19,7 +19,7 @@ use chaosrun_vmm::world::{
 };
 
 use super::logs::captures::{self, PartialCaptures};
-use super::snapshot::EventLog;
+use super::snapshot::{EventLog, StoredRun};
 use crate::artifact::internal::program_pages;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
@@ -109,8 +109,8 @@ pub fn fork(
     Ok(world)
 }
 
-/// Creates a world from a serialized [`StoredRun`](super::StoredRun), and returns it with the run's
-/// event log. Packet captures continue where they stopped.
+/// Creates a world from a serialized [`StoredRun`], and returns it with that
+/// run. Packet captures continue where they stopped.
 ///
 /// # Errors
 /// See [`world`]. Also fails if the snapshot belongs to another world.
@@ -120,7 +120,7 @@ pub(crate) fn resume(
     tape: &Tape,
     resources: HostResources<'_>,
     stored: &[u8],
-) -> Result<(World, EventLog), ClusterError> {
+) -> Result<(World, StoredRun), ClusterError> {
     let mut packed = zstd::Decoder::new(stored).map_err(SnapshotReadError::Read)?;
     let log = EventLog::read(&mut packed)?;
     let crew = resources.crew.clone();
@@ -130,7 +130,30 @@ pub(crate) fn resume(
         .map_err(SnapshotReadError::Other)?;
     let mut world = World::fork(config, &checkpoint)?;
     world.set_thread_pool(&crew);
-    Ok((world, log))
+    Ok((
+        world,
+        StoredRun {
+            log,
+            world: checkpoint,
+        },
+    ))
+}
+
+/// Like [`resume`], for a run that is in memory.
+pub(crate) fn fork_stored(
+    plan: &Plan,
+    images: &[NodeImage],
+    tape: &Tape,
+    resources: HostResources<'_>,
+    run: &StoredRun,
+) -> Result<World, ClusterError> {
+    let crew = resources.crew.clone();
+    let mut world = World::fork(
+        config(plan, images, tape, resources, &run.log.traffic)?,
+        &run.world,
+    )?;
+    world.set_thread_pool(&crew);
+    Ok(world)
 }
 
 /// Translates a plan into a VMM configuration. `before` holds the packets captured before a

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::suspects::SuspectedFaults;
 use crate::outcome::signature::FailureSignature;
 
 /// A fault that a search injected at a call site.
@@ -29,6 +30,8 @@ pub(crate) struct ObservedFailure {
     /// How unusual the probes are, in an exhaustive search. The least such timeline becomes the finding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strength: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspects: Option<SuspectedFaults>,
 }
 
 impl ObservedFailure {

@@ -4,8 +4,8 @@
 //!
 //! The run loop advances the world by one window of virtual time and delivers the window's events to
 //! the controller. The controller passes them to the checkers, the monitors, the logs and the
-//! [fault injector](injector), and returns commands for the world. Nothing here reads the host's
-//! clock; a [`RunObserver`] may, and may stop the run.
+//! [fault injector](injector), and returns commands for the world. No result depends on the host's
+//! clock. A [`RunObserver`] may read it and stop the run, and `costs` reads it for advice.
 //!
 //! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
 //! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
@@ -18,6 +18,7 @@ mod canary;
 pub mod cluster;
 mod collect;
 mod controller;
+pub(crate) mod costs;
 mod decisions;
 mod early_checks;
 mod exhaustive_probe;
@@ -34,6 +35,7 @@ pub(crate) mod outside_changes;
 mod peaks;
 mod simulation;
 pub mod snapshot;
+pub(crate) mod suspects;
 mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};

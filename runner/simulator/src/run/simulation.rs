@@ -12,6 +12,7 @@ use super::RunTrail;
 use super::canary::CanaryStage;
 use super::collect::collect;
 use super::controller::{RunController, WorldSummary};
+use super::costs::CostMeter;
 use super::hash_chain::push_link;
 use super::injector::variation_number;
 use super::logs::captures::is_cut;
@@ -187,6 +188,7 @@ pub(crate) struct Simulation<'a> {
     pub(super) canary: CanaryStage,
     /// The windows and snapshots so far, if later runs may start from them.
     pub(super) trail: Option<RunTrail>,
+    pub(super) costs: CostMeter<'a>,
 }
 
 impl<'a> Simulation<'a> {
@@ -207,6 +209,7 @@ impl<'a> Simulation<'a> {
             event_batches: None,
             canary: CanaryStage::default(),
             trail: None,
+            costs: CostMeter::new(plan),
         }
     }
 
@@ -242,7 +245,10 @@ impl<'a> Simulation<'a> {
             self.world
                 .observe_optional_calls(self.controller.injector().watches_reads());
         }
-        self.world.step(VirtTime(next))?;
+        self.costs
+            .measure(&mut self.world, &self.controller, |world| {
+                world.step(VirtTime(next))
+            })?;
         // Overshooting the deadline would make the work that is due there late.
         assert!(
             self.now() <= next,

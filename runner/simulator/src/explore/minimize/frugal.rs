@@ -3,13 +3,73 @@
 //! Such runs are long, but the damage is permanent, and a run with only the first faults repeats the original
 //! exactly up to there. Bisection therefore finds the last necessary fault, which is often the only one.
 
+use std::ops::Range;
+
+use crate::explore::reproducer::has_source;
+use crate::run::injector::{ENVIRONMENT, FaultCall};
+
 use super::{CandidateTester, MinimizePass, Minimized, Minimizer, Reproducer, ScheduledFault};
 
 /// How long a shortened run goes on after its last fault. A fault at a system call may have to wait for it.
 const MARGIN_NS: u64 = 2_000_000_000;
 
-/// Like [`minimize`](super::minimize), but it keeps times and durations as they are. `quiet_ns` is the length
-/// of the quiet period at the end of a run.
+/// When a fault begins once those before it are gone. The load has started by then.
+const LEAD_NS: u64 = 2_500_000_000;
+/// The delays and the numbers of the calls with which a single fault is tried. Whether it does damage often
+/// depends on where the load is, and a request can make several calls at one site.
+const ATTEMPTS: [(u64, Option<u64>); 4] = [
+    (0, None),
+    (330_000_000, Some(2)),
+    (710_000_000, None),
+    (1_090_000_000, Some(3)),
+];
+const MAX_SINGLE_ATTEMPTS: usize = 5;
+
+/// The faults of `run` that begin in `span_ns`, apart from its environment.
+fn faults_in(run: &Reproducer, span_ns: &Range<u64>) -> Vec<ScheduledFault> {
+    let is_inside =
+        |it: &&ScheduledFault| span_ns.contains(&it.at_ns) && !has_source(&it.fault, ENVIRONMENT);
+    run.faults
+        .iter()
+        .flatten()
+        .filter(is_inside)
+        .cloned()
+        .collect()
+}
+
+/// Moves faults so that the first begins at `start_ns`.
+fn moved(mut faults: Vec<ScheduledFault>, start_ns: u64) -> Vec<ScheduledFault> {
+    let first_ns = faults.first().map_or(0, |it| it.at_ns);
+    faults
+        .iter_mut()
+        .for_each(|it| it.at_ns = it.at_ns.saturating_sub(first_ns) + start_ns);
+    faults
+}
+
+/// Short runs with one of the faults that begin in `span_ns`, the likeliest first.
+#[doc(hidden)]
+pub fn single_fault_candidates(
+    from: &Reproducer,
+    span_ns: Range<u64>,
+    quiet_ns: u64,
+) -> Vec<Reproducer> {
+    let suspects = faults_in(from, &span_ns);
+    let attempts = ATTEMPTS
+        .iter()
+        .flat_map(|attempt| suspects.iter().map(move |it| (it.clone(), attempt)));
+    let candidates = attempts
+        .take(MAX_SINGLE_ATTEMPTS)
+        .map(|(mut suspect, (delay_ns, nth))| {
+            if let Some(call) = FaultCall::of(&suspect.fault) {
+                FaultCall { nth: *nth, ..call }.store_in(&mut suspect.fault);
+            }
+            only(from, &moved(vec![suspect], LEAD_NS + delay_ns), quiet_ns)
+        });
+    candidates.collect()
+}
+
+/// Like [`minimize`](super::minimize), but it keeps durations and the gaps between faults. `quiet_ns` is the
+/// length of the quiet period at the end of a run. If a span of time is `suspected`, its faults come first.
 ///
 /// # Errors
 /// Returns the tester's error.
@@ -17,6 +77,7 @@ const MARGIN_NS: u64 = 2_000_000_000;
 pub fn minimize_frugally<E>(
     from: Reproducer,
     quiet_ns: u64,
+    suspected: Option<Range<u64>>,
     reproduces: CandidateTester<'_, E>,
 ) -> Result<Option<Minimized>, E> {
     let faults = from.faults.clone().unwrap_or_default();
@@ -30,7 +91,21 @@ pub fn minimize_frugally<E>(
     // Faults that begin together stay together.
     let groups = Vec::from_iter(faults.chunk_by(|a, b| a.at_ns == b.at_ns));
     let (mut passing, mut failing, mut best) = (0, groups.len(), None);
-    while failing - passing > 1 {
+    if let Some(span_ns) = suspected {
+        let end = groups.partition_point(|group| group[0].at_ns < span_ns.end);
+        let start = groups.partition_point(|group| group[0].at_ns < span_ns.start);
+        let last = (start.saturating_sub(2)..=start.min(end.saturating_sub(2))).rev();
+        let shortened = last.map(|first| moved(groups[first..end].concat(), LEAD_NS));
+        for kept in shortened.chain([groups[..end].concat()]) {
+            best = attempt(MinimizePass::Sample, &kept)?;
+            if best.is_some() {
+                // Nothing is left to bisect, and the last faults have been tried alone.
+                failing = 0;
+                break;
+            }
+        }
+    }
+    while failing > passing + 1 {
         let middle = passing.midpoint(failing);
         match attempt(MinimizePass::Remove, &groups[..middle].concat())? {
             Some(shorter) => (failing, best) = (middle, Some(shorter)),

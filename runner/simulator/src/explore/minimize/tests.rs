@@ -270,7 +270,7 @@ fn the_frugal_minimizer_finds_the_required_faults_in_few_runs() {
             runs += found.map_or(batch.len(), |index| index + 1);
             Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
         };
-        let Ok(found) = minimize_frugally(reproducer(faults(20)), 5 * SECOND_NS, &mut first);
+        let Ok(found) = minimize_frugally(reproducer(faults(20)), 5 * SECOND_NS, None, &mut first);
         let found = found.unwrap().difference;
         assert_eq!(nodes(&found), needed);
         assert!(runs <= most_runs, "{runs} runs for {needed:?}");
@@ -314,4 +314,32 @@ fn a_dense_timeline_loses_spans_and_follows_its_leader_to_another_replica() {
     assert_eq!(nodes(&smallest), ["n1"]);
     assert!(smallest.duration_ns < 8_000_000_000, "{smallest:?}");
     assert!(faults_run < 6 * 50, "{faults_run}");
+}
+
+#[test]
+fn suspected_faults_are_tried_first_and_early() {
+    let span_ns = 9 * SECOND_NS..11 * SECOND_NS;
+    let singles = single_fault_candidates(&reproducer(faults(20)), span_ns.clone(), 5 * SECOND_NS);
+    assert!(
+        singles.len() > 1
+            && singles
+                .iter()
+                .all(|one| nodes(one) == ["n7"] && one.duration_ns < 11 * SECOND_NS)
+    );
+    let mut runs = 0;
+    let mut first = |batch: &[Reproducer]| -> Result<BatchOutcome, Infallible> {
+        runs += batch.len();
+        let found = batch
+            .iter()
+            .position(|one| nodes(one).ends_with(&["n6", "n7"]));
+        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+    };
+    let Ok(found) = minimize_frugally(
+        reproducer(faults(20)),
+        5 * SECOND_NS,
+        Some(span_ns),
+        &mut first,
+    );
+    assert_eq!(nodes(&found.unwrap().difference), ["n6", "n7"]);
+    assert_eq!(runs, 1);
 }

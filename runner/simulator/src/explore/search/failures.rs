@@ -10,6 +10,7 @@ use crate::executor::BranchSummary;
 use crate::explore::tree::ROOT;
 use crate::outcome::signature::FailureSignature;
 use crate::run::failure::ObservedFailure;
+use crate::run::suspects::SuspectedFaults;
 use crate::validation::{require, require_plausible};
 
 /// Beyond this many signatures of a property, sites are ignored.
@@ -31,6 +32,8 @@ struct FailedTimeline {
     /// See [`ObservedFailure::strength`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     strength: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    suspects: Option<SuspectedFaults>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +131,7 @@ pub struct FailureCandidate<'a> {
     /// The same with all faults that preceded the failure.
     pub observed: Option<FailureSignature>,
     pub witness: &'a Witness,
+    pub suspects: Option<&'a SuspectedFaults>,
     /// Whether it must be run without `stop-on-failure`.
     pub continued: bool,
     /// The number of branches with this signature.
@@ -204,6 +208,7 @@ impl FailureLog {
                     faults: BTreeSet::new(),
                     continued: false,
                     strength: None,
+                    suspects: None,
                 };
                 vec![FailureGroup {
                     signature: None,
@@ -304,6 +309,7 @@ impl Search {
                 faults: cause.map(|cause| cause.faults.clone()).unwrap_or_default(),
                 continued: branch.survives_failures && !(was_cut && summary.failures.len() == 1),
                 strength: cause.and_then(|cause| cause.strength),
+                suspects: cause.and_then(|cause| cause.suspects.clone()),
             };
             let signature = cause.map(ObservedFailure::signature);
             let group = FailureGroup {
@@ -316,7 +322,7 @@ impl Search {
                 log.add(property, group.clone(), |witness| witness) * 2 > self.branches.max(2);
             for symptom in cause.iter().flat_map(|cause| &cause.others) {
                 let mut later = group.clone();
-                later.timelines[0].continued = true;
+                (later.timelines[0].continued, later.timelines[0].suspects) = (true, None);
                 later.behind = (later.signature.as_mut())
                     .map(|signature| std::mem::replace(&mut signature.symptom, symptom.clone()));
                 log.add(property, later, |witness| witness);
@@ -350,6 +356,7 @@ impl Search {
                         signature,
                         observed,
                         witness: &timeline.witness,
+                        suspects: timeline.suspects.as_ref(),
                         continued: timeline.continued,
                         branches: group.branches,
                         is_spare: is_repeat || index > 0,
@@ -431,6 +438,7 @@ mod tests {
             causes.insert(
                 "history".to_owned(),
                 ObservedFailure {
+                    suspects: None,
                     symptom,
                     faults,
                     probe,

@@ -57,6 +57,9 @@ pub struct Portfolio {
     /// Whether the load can come in bursts.
     #[serde(default)]
     pub(super) has_workloads: bool,
+    /// See [`Plan::is_tested_stack`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_stack: bool,
     /// The length of a short branch if guests are so busy that `checkpoint-every` costs too much.
     pub(super) busy_stretch_ns: Option<u64>,
     pub(super) sites: SiteTable,
@@ -145,15 +148,16 @@ fn is_dense_default(plan: &Plan, explore: &ExploreSpec) -> bool {
         && (plan.nodes.len() > 2 || plan.nodes.len() == 2 && plan.workloads().next().is_some())
 }
 
-/// Whether they also replace the techniques that aim faults. Without a history, nothing shows when the
-/// system has recovered.
+/// Whether they also replace the techniques that aim faults. Without a history or a stack's tests, a probe is
+/// cheap, and nothing shows when the system has recovered.
 fn is_dense_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
+    let has_history = plan
+        .properties
+        .iter()
+        .any(|it| it.check.history().is_some());
     is_dense_default(plan, explore)
         && plan.nodes.len() > 2
-        && plan
-            .properties
-            .iter()
-            .any(|it| it.check.history().is_some())
+        && (has_history || plan.is_tested_stack())
 }
 
 /// A technique's weight, which is zero if it is not used.
@@ -175,8 +179,11 @@ fn weight_of(
         CoverageSource::Cpu | CoverageSource::Kernel
     );
     let is_selected = explore.techniques.contains(&technique);
+    let is_stack = plan.is_tested_stack() && is_dense_main_stage(plan, explore);
     match technique {
         _ if !is_selected && !explore.techniques.is_empty() => 0,
+        // Test commands may have assertions that guide it.
+        SearchTechnique::Corpus if is_stack && !plan.has_checks() => 12,
         SearchTechnique::Corpus if needs_final_reads(plan) => {
             u64::from(is_selected || guides_workload(plan, explore))
         }
@@ -263,6 +270,7 @@ impl Portfolio {
                 .map(|(technique, weight)| TechniqueShare { technique, weight })
                 .collect(),
             has_workloads: plan.workloads().next().is_some(),
+            is_stack: plan.is_tested_stack(),
             needs_final_reads,
             short: ShortTimelines::for_plan(plan),
             filters: explore.sites.clone(),
@@ -309,6 +317,7 @@ impl Portfolio {
             shares: self.shares.clone(),
             needs_final_reads: self.needs_final_reads,
             has_workloads: self.has_workloads,
+            is_stack: self.is_stack,
             sites: SiteTable::for_island(island, count),
             avoids_repeats: self.avoids_repeats,
             survives_failures: self.survives_failures,

@@ -18,6 +18,7 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEv
 use self::early_end::EarlyEnd;
 use self::start_crash::StartCrashStage;
 use super::activity::{ActivityClock, RareActivity};
+use super::costs::NodeWork;
 use super::failure::ObservedFailure;
 use super::injector::{
     CommandResult, FaultAction, FaultInjector, FaultLedger, FaultTransition, class_for_checkers,
@@ -38,6 +39,7 @@ use super::monitor::traffic::TrafficMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{FailedToStart, RunEndReason};
 use super::peaks::PeakTracker;
+use crate::outcome::RunEvent;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
@@ -187,7 +189,9 @@ impl<'a> RunController<'a> {
 
     /// Whether a property has definitely failed, in a way that ends a branch.
     pub fn has_failed(&self) -> bool {
-        self.failed && (!self.survives_failures || self.checkers.has_failed_fatally())
+        self.failed
+            && (!self.survives_failures || self.checkers.has_failed_fatally())
+            && !self.injector.is_running_final_tests()
     }
 
     pub fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
@@ -233,6 +237,24 @@ impl<'a> RunController<'a> {
         self.operations.complete(self.plan, &mut faults, results);
         faults.longest_outage_ns = self.traffic.longest_outage_ns;
         faults
+    }
+
+    pub fn work_of(&self, node: usize) -> NodeWork {
+        match self.injector.running_suite_command(node) {
+            Some(index) => NodeWork::Command(index),
+            None if self.ready_ns.is_none() => NodeWork::FirstStart,
+            None if self.injector.is_serving(node) => NodeWork::Running,
+            None => NodeWork::Restart,
+        }
+    }
+
+    pub fn fault_events(&self) -> Vec<RunEvent> {
+        self.recorder.fault_events()
+    }
+
+    /// See [`FaultInjector::hurry_to_checks`].
+    pub fn hurry_to_checks(&mut self) {
+        self.injector.hurry_to_checks(self.since_ready());
     }
 
     /// The number of faults injected so far.

@@ -3,8 +3,8 @@
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;
-use chaosrun_protocol::setup::WORKLOAD_EVENT;
 use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE, OUTPUT_EVENT, PORTS_EVENT, SUITE_EVENT};
+use chaosrun_protocol::setup::{SERVER_EVENT, WORKLOAD_EVENT};
 use chaosrun_vmm::machine::{MachineEvent, MachineStop};
 use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
 use serde::Deserialize;
@@ -26,7 +26,8 @@ use crate::run::logs::console::{ConsoleReader, recorded_text};
 use crate::run::logs::excerpt::LogExcerpt;
 use crate::run::observed::ObservedValue;
 
-const RELAYED_EVENTS: [&str; 5] = [
+const RELAYED_EVENTS: [&str; 6] = [
+    SERVER_EVENT,
     SUITE_EVENT,
     OUTPUT_EVENT,
     PORTS_EVENT,

@@ -12,6 +12,7 @@ mod late;
 mod maintenance;
 mod recovery;
 mod sites;
+mod stack;
 mod steps;
 mod timeouts;
 
@@ -148,6 +149,7 @@ pub(super) struct DenseState {
     /// The faults that are to follow without aim, last first.
     planned: Vec<PlannedStrike>,
     lag: lag::LagState,
+    stack: stack::StackState,
     late_message: Option<late::LateMessage>,
     maintenance: Option<maintenance::Maintenance>,
     /// Whether the partition that is being drawn may be partial.
@@ -293,6 +295,10 @@ impl FaultInjector<'_> {
             .all(|node| !self.plan.is_server(node) || self.control.nodes.is_serving(node))
     }
 
+    pub(in crate::run) fn is_serving(&self, node: usize) -> bool {
+        self.control.nodes.is_serving(node)
+    }
+
     /// The IDs of the active faults that the timeline itself has injected.
     pub(super) fn own_faults(&self) -> Vec<u64> {
         let own = self
@@ -345,7 +351,10 @@ impl FaultInjector<'_> {
     }
 
     fn aim(&mut self, at: u64, step: DenseStep) {
-        let mut sites = self.dense.sites.ranked(step, self.random.stream(SEQUENCE));
+        let mut sites = match self.index.is_stack {
+            true => self.stack_sites(at, step),
+            false => self.dense.sites.ranked(step, self.random.stream(SEQUENCE)),
+        };
         sites.reverse();
         self.dense.phase = DensePhase::Aiming {
             step,
@@ -357,14 +366,18 @@ impl FaultInjector<'_> {
 
     /// Arms the next sites up to a routine one. Rare sites get their turn whenever they occur first.
     fn widen_aim(&mut self, at: u64, step: DenseStep, waited_ns: u64) {
-        if !waited_ns.is_multiple_of(WIDEN_EVERY_NS) && waited_ns != AIM_PATIENCE_NS {
+        let (widen_ns, patience_ns) = match self.index.is_stack && !self.dense.sites.is_empty() {
+            true => (stack::WIDEN_EVERY_NS, 2 * stack::WIDEN_EVERY_NS),
+            false => (WIDEN_EVERY_NS, AIM_PATIENCE_NS),
+        };
+        if !waited_ns.is_multiple_of(widen_ns) && waited_ns != patience_ns {
             return;
         }
         let targets = self.step_targets(at, step);
-        if waited_ns >= 2 * AIM_PATIENCE_NS || targets.is_empty() {
+        if waited_ns >= 2 * patience_ns || targets.is_empty() {
             return self.strike_without_call(at, step, &targets);
         }
-        if waited_ns == AIM_PATIENCE_NS {
+        if waited_ns == patience_ns {
             return self.arm_trap(&targets, CallTrap::default(), TrapPurpose::Dense(step));
         }
         while let DensePhase::Aiming { sites, .. } = &mut self.dense.phase
@@ -382,6 +395,18 @@ impl FaultInjector<'_> {
         if callers.is_empty() {
             return false;
         }
+        let mut trap = CallTrap::default();
+        (trap.site, trap.phase) = (Some(site.key.0), site.key.1);
+        if self.index.is_stack {
+            trap.skip = if site.is_routine {
+                self.draw_stack_skip(step)
+            } else {
+                0
+            };
+            let callers = Vec::from_iter(callers.into_iter().copied());
+            self.arm_trap(&callers, trap, TrapPurpose::Dense(step));
+            return true;
+        }
         // Among all nodes, the first to make the call tends to be the leader.
         let drawn = self.random.stream(SEQUENCE).below(2 * callers.len() as u64) as usize;
         let holder = callers
@@ -391,8 +416,6 @@ impl FaultInjector<'_> {
             .get(drawn)
             .or(holder)
             .map_or(targets, |node| std::slice::from_ref(*node));
-        let mut trap = CallTrap::default();
-        (trap.site, trap.phase) = (Some(site.key.0), site.key.1);
         self.arm_trap(nodes, trap, TrapPurpose::Dense(step));
         true
     }
@@ -446,6 +469,7 @@ impl FaultInjector<'_> {
         self.dense
             .sites
             .count_try(step, (event.call.site, event.phase));
+        self.count_stack_try(step, event);
         self.control.ledger.count_site(event.call.site);
         self.dense.phase = DensePhase::Striking(strike);
         let follow_ups = self.dense_style().follow_ups;

@@ -18,6 +18,8 @@ pub(crate) struct PlanIndex<'p> {
     pub(super) sets: Arc<BTreeMap<&'p str, Vec<usize>>>,
     /// How this run varies the plan's faults. `sets` already have the nodes that it chose.
     pub(super) nearby: Option<Arc<NearbyFaults>>,
+    /// See [`Plan::is_tested_stack`].
+    pub(in crate::run) is_stack: bool,
 }
 
 impl<'p> PlanIndex<'p> {
@@ -31,7 +33,12 @@ impl<'p> PlanIndex<'p> {
             (name.as_str(), varied.collect())
         });
         let sets = Arc::new(sets.collect());
-        Self { plan, sets, nearby }
+        Self {
+            plan,
+            sets,
+            nearby,
+            is_stack: plan.is_tested_stack(),
+        }
     }
 
     /// When a trigger is due that the plan has at `at_ns`.

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaosrun_protocol::control::Action as GuestAction;
+use chaosrun_protocol::control::{Action as GuestAction, Role};
 use chaosrun_protocol::setup::WATCH_PORTS;
 
 use super::FaultInjector;
+use super::commands::OneShotCommand;
 use super::queue::ScheduledEvent;
 use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
@@ -43,6 +44,8 @@ pub(super) struct SuiteState {
     healthy_ns: Option<u64>,
     loads_stopped_ns: Option<u64>,
     is_checking: bool,
+    /// Whether checks do not wait for another run of the loads.
+    is_hurried: bool,
     /// When the last check ended, or the remaining ones were given up, and why.
     done: Option<(u64, Option<String>)>,
 }
@@ -113,7 +116,7 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn run_load(&mut self, index: usize) {
-        if self.suite.loads_stopped_ns.is_none() {
+        if self.suite.loads_stopped_ns.is_none() && !self.suite.is_hurried {
             self.run_suite_command(index);
         }
     }
@@ -200,6 +203,21 @@ impl FaultInjector<'_> {
         self.suite.done.get_or_insert((now, Some(why)));
     }
 
+    /// Ends the faults, and runs the checks without the loads that would show a recovery. No scenario can
+    /// repeat that, so the results are only hints.
+    pub(in crate::run) fn hurry_to_checks(&mut self, now: u64) {
+        self.suite.is_hurried = true;
+        self.move_quiet_period(now, now + 1);
+    }
+
+    /// The `load` or `check` command that a node is running, as an index into the plan's.
+    pub(in crate::run) fn running_suite_command(&self, node: usize) -> Option<usize> {
+        self.commands
+            .iter()
+            .filter(|it| it.node == node)
+            .find_map(|it| it.suite)
+    }
+
     /// Starts to wait for healthy services, at the start of the quiet period.
     pub(super) fn await_health(&mut self, at: u64) {
         let plan = self.plan;
@@ -263,12 +281,17 @@ impl FaultInjector<'_> {
             }
             return;
         }
+        if self.suite.healthy_ns.is_none() && self.awaits_fresh_loads() {
+            // Only a whole run from now on counts, so the rest of these would be wasted.
+            self.kill_suite_commands();
+        }
         let healthy_ns = *self.suite.healthy_ns.get_or_insert(at);
         let starts = self.suite.finished_loads.values();
         let tried = starts
             .filter(|started_ns| self.last_fault.is_none() || **started_ns >= healthy_ns)
             .count();
         let is_untried = tried < self.index.loads().len()
+            && !self.suite.is_hurried
             && (self.last_fault.is_none() || self.plan.has(ModelRule::LoadsAfterRecovery));
         if at - healthy_ns
             < if is_untried {
@@ -280,26 +303,43 @@ impl FaultInjector<'_> {
             return;
         }
         let stopped_ns = *self.suite.loads_stopped_ns.get_or_insert(at);
+        if self.kill_suite_commands() == 0 && at - stopped_ns >= SETTLE_NS {
+            self.suite.is_checking = true;
+            self.run_next_check(at, 0);
+        }
+    }
+
+    fn awaits_fresh_loads(&self) -> bool {
+        self.last_fault.is_some()
+            && self.plan.has(ModelRule::LoadsAfterRecovery)
+            && !self.suite.is_hurried
+    }
+
+    /// Returns how many were running.
+    fn kill_suite_commands(&mut self) -> usize {
         let running = self
             .commands
             .iter()
             .filter(|command| command.suite.is_some());
         let running =
             Vec::from_iter(running.map(|command| (command.node, command.process.clone())));
-        if running.is_empty() && at - stopped_ns >= SETTLE_NS {
-            self.suite.is_checking = true;
-            self.run_next_check(at, 0);
+        for (node, process) in &running {
+            let action = GuestAction::ProcessKill {
+                process: Some(process.clone()),
+                restart_after_ns: None,
+            };
+            self.control.send_to_init(*node, action);
         }
-        for (node, process) in running {
-            let process = Some(process);
-            self.control.send_to_init(
-                node,
-                GuestAction::ProcessKill {
-                    process,
-                    restart_after_ns: None,
-                },
-            );
-        }
+        running.len()
+    }
+
+    /// Whether a command is judging the stack. More of its tests may fail, so the first ends no run.
+    pub(in crate::run) fn is_running_final_tests(&self) -> bool {
+        let is_test = |command: &OneShotCommand| match command.suite {
+            Some(index) => self.plan.suite[index].role != SuiteRole::Load,
+            None => matches!(command.role, Some(Role::Eventually | Role::Finally)),
+        };
+        self.index.is_stack && self.commands.iter().any(is_test)
     }
 
     /// The duration of a run that would last `duration_ns` without checks.

@@ -67,6 +67,7 @@ impl FaultLog {
             probe: probe.map(|(_, probe)| probe.clone()),
             others: violation.other_symptoms().map(str::to_owned).collect(),
             strength: None,
+            suspects: None,
         }
     }
 

@@ -104,6 +104,11 @@ impl EventRecorder {
         }
     }
 
+    pub fn fault_events(&self) -> Vec<RunEvent> {
+        let is_fault = |event: &&RunEvent| matches!(event.kind, RunEventKind::Fault(_));
+        self.events.iter().filter(is_fault).cloned().collect()
+    }
+
     /// Returns the retained events in order, and the number dropped for each node.
     pub fn finish(self) -> (Vec<RunEvent>, BTreeMap<String, u64>) {
         let (mut events, mut dropped) = (self.events, BTreeMap::new());

@@ -50,7 +50,7 @@ impl EventBatch {
 
 /// Everything about a run up to a snapshot except the world's state: events, state hashes and
 /// packet captures.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct EventLog {
     pub(super) batches: Vec<EventBatch>,
     pub(super) chain: Vec<StateHash>,

@@ -65,6 +65,8 @@ impl<'a> Simulation<'a> {
             canary: _,
             // Only a cache.
             trail: _,
+            // Only for advice.
+            costs: _,
         } = self;
         Ok(RunSnapshot {
             world: world.snapshot()?,

@@ -15,7 +15,7 @@ use super::stored::{StoredRun, resume_run};
 use crate::artifact::node_image::{DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, NodeSpec, RunSpec};
-use crate::run::cluster::{self, ClusterError, HostResources};
+use crate::run::cluster::{self, HostResources};
 use crate::run::outcome::{RunEndReason, RunOutcome};
 use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
 
@@ -35,6 +35,45 @@ pub trait ReadyCache: Sync {
 
     /// Reports that the entry under `name` is unusable, and why.
     fn refuse(&self, name: &str, why: &str);
+
+    /// Holds a run in memory, in place of the last one. The steps of a command then share its pages.
+    #[doc(hidden)]
+    fn hold(&self, _name: &str, _run: &StoredRun) {}
+
+    /// The run that is held under `name`.
+    #[doc(hidden)]
+    fn held(&self, _name: &str) -> Option<StoredRun> {
+        None
+    }
+}
+
+/// Creates the ready cluster from the entry `name`. Returns `None` on a cache miss.
+fn restore(
+    (cache, name): (&dyn ReadyCache, &str),
+    plan: &Plan,
+    images: &[NodeImage],
+    tape: &Tape,
+    resources: HostResources<'_>,
+) -> Option<(World, StoredRun)> {
+    let held_name = name_in_memory(name, images);
+    let restored = match cache.held(&held_name) {
+        Some(run) => {
+            cluster::fork_stored(plan, images, tape, resources, &run).map(|world| (world, run))
+        }
+        None => cluster::resume(plan, images, tape, resources, &cache.find(name)?),
+    };
+    let (world, run) = restored
+        .inspect_err(|error| cache.refuse(name, &error.to_string()))
+        .ok()?;
+    cache.hold(&held_name, &run);
+    Some((world, run))
+}
+
+/// A snapshot in memory also refers to the images of the nodes that are still off.
+fn name_in_memory(name: &str, images: &[NodeImage]) -> String {
+    let inputs =
+        serde_json::to_vec(&Vec::from_iter(images.iter().map(boot_inputs))).unwrap_or_default();
+    format!("{name}-{}", blake3::hash(&inputs))
 }
 
 /// Runs a plan to its end, starting from its cached ready snapshot if there is one.
@@ -54,24 +93,22 @@ pub(crate) fn run_cached(
     let Some(name) = cache_key(plan, images, tape) else {
         return crate::run::run(power_on()?, observer);
     };
-    if let Some(stored) = cache.find(&name) {
-        match cluster::resume(plan, images, tape, resources.clone(), &stored) {
-            Ok((world, log)) => match resume_run(setup(world), log, observer) {
-                // A changed property would have ended the run before the snapshot, so run from
-                // power-on.
-                Err(RunError::OtherCourse) => {}
-                ended => return ended,
-            },
-            Err(error) => cache.refuse(&name, &error.to_string()),
+    if let Some((world, run)) = restore((cache, &name), plan, images, tape, resources.clone()) {
+        match resume_run(setup(world), run.into_log(), observer) {
+            // A changed property would have ended the run before the snapshot, so run from
+            // power-on.
+            Err(RunError::OtherCourse) => {}
+            ended => return ended,
         }
     }
     tracing::debug!(key = %name, "no usable ready snapshot; starting from power-on");
     let mut simulation = Simulation::new(power_on()?);
     let keep = |simulation: &mut Simulation<'_>| {
+        // If storing fails, the next run repeats the start-up.
         if cache.wants(simulation.world.executed())
-// If storing fails, the next run repeats the start-up.
-&& let Ok(stored) = simulation.store(resources.captures)
+            && let Ok(stored) = simulation.store(resources.captures)
         {
+            cache.hold(&name_in_memory(&name, images), &stored);
             cache.keep(&name, stored);
         }
     };
@@ -103,10 +140,11 @@ impl CachedStart {
         resources: HostResources<'_>,
     ) -> Option<Self> {
         let name = cache_key(plan, images, tape)?;
-        let resumed = cluster::resume(plan, images, tape, resources, &cache.find(&name)?);
-        let refuse = |error: &ClusterError| cache.refuse(&name, &error.to_string());
-        let (world, log) = resumed.inspect_err(refuse).ok()?;
-        Some(Self { world, log })
+        let (world, run) = restore((cache, &name), plan, images, tape, resources)?;
+        Some(Self {
+            world,
+            log: run.log,
+        })
     }
 }
 
@@ -119,13 +157,9 @@ pub fn load_ready_snapshot(
     tape: &Tape,
     resources: HostResources<'_>,
 ) -> Option<(World, ReadySnapshot)> {
-    let CachedStart { mut world, log } = CachedStart::load(cache, plan, images, tape, resources)?;
-    let start = ReadySnapshot {
-        batches: log.batches,
-        next_hash: log.next_hash,
-        world: world.snapshot().ok()?,
-    };
-    Some((world, start))
+    let name = cache_key(plan, images, tape)?;
+    let (world, run) = restore((cache, &name), plan, images, tape, resources)?;
+    Some((world, run.as_ready()))
 }
 
 /// A ready cluster that is not in the cache yet. Writing it can wait until a run needs it.
@@ -148,8 +182,10 @@ impl UncachedStart {
         resources: &HostResources<'_>,
         observer: &mut dyn RunObserver,
     ) -> Result<Result<Option<Self>, RunEndReason>, RunError> {
-        let Some(name) = cache_key(plan, images, tape).filter(|name| cache.find(name).is_none())
-        else {
+        let is_new = |name: &String| {
+            cache.held(&name_in_memory(name, images)).is_none() && cache.find(name).is_none()
+        };
+        let Some(name) = cache_key(plan, images, tape).filter(is_new) else {
             return Ok(Ok(None));
         };
         let world = cluster::world(plan, images, tape, resources.clone())?;

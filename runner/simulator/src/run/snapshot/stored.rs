@@ -21,9 +21,10 @@ use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
 const ZSTD_LEVEL: i32 = 1;
 
 /// A serializable snapshot of a run: a world snapshot and the event log that leads up to it.
+#[derive(Clone)]
 pub struct StoredRun {
-    log: EventLog,
-    world: WorldSnapshot,
+    pub(in crate::run) log: EventLog,
+    pub(in crate::run) world: WorldSnapshot,
 }
 
 impl StoredRun {
@@ -31,6 +32,11 @@ impl StoredRun {
     #[must_use]
     pub fn at_ns(&self) -> u64 {
         self.world.time().as_nanos()
+    }
+
+    /// Releases the pages of the snapshot.
+    pub(crate) fn into_log(self) -> EventLog {
+        self.log
     }
 
     /// The run as a start for branches, if it was stored when its cluster became ready.
@@ -90,6 +96,8 @@ impl Simulation<'_> {
             canary: _,
             // Only a cache.
             trail: _,
+            // Only for advice.
+            costs: _,
         } = self;
         let traffic = captures.map(|dir| captures::read_partial(world, dir));
         let traffic = traffic.transpose().map_err(RunError::Traffic)?;

@@ -16,6 +16,8 @@ pub(in crate::explore::search) const MAX_EXTENSION_NS: u64 = 32 * SECOND_NS;
 /// Each timeline may add this much more than the one before. A history is checked at the end, so a short
 /// timeline shows a common bug sooner.
 const EXTENSION_STEP_NS: u64 = 8 * SECOND_NS;
+/// A stack's faults are seconds apart, and its tests cost as much as three of them.
+const STACK_EXTENSION_NS: u64 = 8 * SECOND_NS;
 /// One in this many timelines has the workload's full load.
 const FULL_LOAD_EVERY: u64 = 12;
 /// One in this many keeps the scenario's own environment.
@@ -49,6 +51,7 @@ impl SearchStage for DenseStage {
                 true => (number + 1)
                     .saturating_mul(EXTENSION_STEP_NS)
                     .min(MAX_EXTENSION_NS),
+                false if portfolio.is_stack => STACK_EXTENSION_NS,
                 false => 0,
             };
             let load_ns = settings
@@ -56,7 +59,10 @@ impl SearchStage for DenseStage {
                 .saturating_sub(search.tree.get(ROOT).at_ns);
             hints.quiet_after_ns = Some(load_ns.saturating_add(extension_ns));
             branch.until_ns = branch.until_ns.saturating_add(extension_ns);
-        } else if !portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0 {
+        } else if !portfolio.needs_final_reads
+            && !portfolio.is_stack
+            && draws.below(QUIET_ODDS) != 0
+        {
             let until_ns = round_up(settings.quiet_ns.saturating_add(PROBE_NS), settings.grid_ns);
             branch.until_ns = branch.until_ns.min(until_ns);
         }

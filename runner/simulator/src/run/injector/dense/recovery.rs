@@ -55,6 +55,8 @@ impl FaultInjector<'_> {
             self.await_recovery(at);
         } else if !are_back {
             self.await_servers(at, since_ns);
+        } else if self.index.is_stack {
+            self.rest_stack(at);
         } else if self.acknowledgements.has_one_since(since_ns) && !awaits_reads {
             self.aim_next_fault(at);
         } else if !has_workloads && !self.acknowledgements.has_any() {

@@ -20,6 +20,8 @@ const MAX_RARE_SITES: usize = 4;
 /// The range of the random factor in a rank. It is wide, because a timeline is too short to try all classes.
 const LUCK: u64 = 1_024;
 
+const DNS_PORT: u16 = 53;
+
 /// A site, and the phase of its call.
 pub(super) type SiteKey = (u32, CallPhase);
 
@@ -37,11 +39,40 @@ struct SiteClass {
 struct KnownSite {
     class: SiteClass,
     is_on_disk: bool,
+    /// Where the call has led on each node that has made it.
+    routes: BTreeSet<CallRoute>,
     calls: u64,
     /// The calls that came while a client waited for a write.
     calls_in_writes: u64,
     nodes: BTreeSet<usize>,
     tries: BTreeMap<DenseStep, u64>,
+}
+
+/// Where the data of a node's call goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CallRoute {
+    Request { node: usize, port: u16 },
+    Reply { node: usize, port: u16 },
+    Disk { node: usize },
+}
+
+impl CallRoute {
+    /// Returns `None` for a call that passes no data on, and for the lookup of a name.
+    pub fn of(node: usize, call: &TracedCall, is_on_disk: bool) -> Option<Self> {
+        match (call.kind, call.port) {
+            (_, Some(DNS_PORT)) => None,
+            (CallKind::Send, Some(port)) if call.is_on_client_socket() => {
+                Some(Self::Request { node, port })
+            }
+            (CallKind::Send, Some(port)) => Some(Self::Reply { node, port }),
+            _ => is_on_disk.then_some(Self::Disk { node }),
+        }
+    }
+
+    pub const fn node(self) -> usize {
+        let (Self::Request { node, .. } | Self::Reply { node, .. } | Self::Disk { node }) = self;
+        node
+    }
 }
 
 /// A site at which a fault may wait.
@@ -118,7 +149,10 @@ impl KnownSites {
             if let Some(site) = self.sites.get_mut(&(call.site, phase)) {
                 site.calls += 1;
                 site.calls_in_writes += u64::from(is_in_write);
-                site.nodes.insert(event.node);
+                if site.nodes.insert(event.node) {
+                    site.routes
+                        .extend(CallRoute::of(event.node, call, is_on_disk));
+                }
             }
         }
         self.sites.len() > known
@@ -161,6 +195,21 @@ impl KnownSites {
         ranked.into_iter().flat_map(|(_, sites)| sites).collect()
     }
 
+    /// The sites at which data leaves a program, each with its number of calls.
+    pub fn by_route(&self, step: DenseStep) -> BTreeMap<CallRoute, Vec<(SiteKey, u64)>> {
+        let mut routes = BTreeMap::<_, Vec<_>>::new();
+        for (key, site) in &self.sites {
+            if site.class.phase == CallPhase::After || site.weight(step, &self.recovered_files) == 0
+            {
+                continue;
+            }
+            for route in &site.routes {
+                routes.entry(*route).or_default().push((*key, site.calls));
+            }
+        }
+        routes
+    }
+
     /// The first routine site among `sites`, after a few of the rare ones that precede it.
     fn least_tried(&self, sites: &[(&SiteKey, &KnownSite)]) -> Vec<SiteCandidate> {
         let mut chosen = Vec::new();
@@ -192,6 +241,7 @@ fn new_site(call: &TracedCall, phase: CallPhase, is_on_disk: bool) -> KnownSite 
             port: call.port,
         },
         is_on_disk,
+        routes: BTreeSet::new(),
         calls: 0,
         calls_in_writes: 0,
         nodes: BTreeSet::new(),

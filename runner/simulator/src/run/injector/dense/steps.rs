@@ -10,7 +10,7 @@ use super::super::permits::{
 use super::super::probe::SiteFault;
 use super::super::storm::log_uniform_over;
 use super::super::{FaultInjector, SEQUENCE, is_crash};
-use super::{MS, PlannedStrike, Strike};
+use super::{MS, PlannedStrike, Strike, stack};
 use crate::plan::fault::{
     CrashState, DiskAction, FaultEffect, FaultSpec, NetworkAction, NodeAction, NodePick,
     PartitionLayout, Upgrade,
@@ -157,7 +157,11 @@ impl<'p> FaultInjector<'p> {
             follow_ups: draw([0, 1, 2, 4]),
             overlaps: draw([2, 4, 6, 8]),
         };
-        if self.has_several_servers() {
+        if self.index.is_stack {
+            // Without acknowledgements, these would only pile up restarts.
+            (style.sequences, style.overlaps) = (0, 0);
+            style.follow_ups /= 2;
+        } else if self.has_several_servers() {
             style.focus = FOCUSES.get(stream.below(FOCUS_ODDS) as usize).copied();
             style.maintains = stream.below(MAINTENANCE_ODDS) == 0
                 && style.focus.is_none()
@@ -223,6 +227,7 @@ impl<'p> FaultInjector<'p> {
             // Restarts cost far more than anything else.
             let restarts = self.restarts_of(&self.step_permits(at, step, node)[0]);
             let weight = match step {
+                _ if self.index.is_stack => stack::step_weight(step),
                 _ if style.focus == Some(step) => FOCUS_WEIGHT,
                 DenseStep::Partition if is_cluster => 12,
                 DenseStep::Partition => 1,
@@ -300,6 +305,9 @@ impl<'p> FaultInjector<'p> {
         let mut at_call = at_call.unwrap_or_default();
         if step == DenseStep::Operation {
             at_call.retain(|it| !matches!(it, SiteFault::Crash { .. } | SiteFault::Permitted(_)));
+            if self.index.is_stack {
+                stack::prefer_connection_faults(&mut at_call);
+            }
             return at_call;
         }
         at_call.retain(|it| {
@@ -317,8 +325,11 @@ impl<'p> FaultInjector<'p> {
         {
             return at_call;
         }
-        let permits = self.step_permits(at, step, node).into_iter();
-        permits.map(SiteFault::Permitted).collect()
+        let mut permits = self.step_permits(at, step, node);
+        if self.index.is_stack && call.is_some_and(|event| event.call.is_on_client_socket()) {
+            stack::prefer_process_kills(&mut permits);
+        }
+        permits.into_iter().map(SiteFault::Permitted).collect()
     }
 
     /// The longest time that a fault may wait for the system. TCP needs as long again to resume, which
@@ -362,6 +373,13 @@ impl<'p> FaultInjector<'p> {
         let is_slow_disk = matches!(fault.action, FaultEffect::Disk(DiskAction::DiskSlow { .. }));
         let is_drawn_near = (is_outage || is_slow_disk)
             && self.random.stream(SEQUENCE).below(NEAR_TIMEOUT_ODDS) == 0;
+        if self.index.is_stack && is_outage && fault.duration.is_some() {
+            let ns = self
+                .draw_stack_outage(longest_ns)
+                .max(permit.duration.min_ns);
+            fault.duration = Some((ns, ns).into());
+            return true;
+        }
         let near_ns = planned
             .duration_ns
             .or_else(|| is_drawn_near.then(|| self.draw_near_timeout(longest_ns))?);
@@ -490,6 +508,11 @@ impl<'p> FaultInjector<'p> {
                 false
             }
             SiteFault::Permitted(permit) => self.size_fault(at, planned, &permit, &mut fault),
+            SiteFault::Stall(range) if self.index.is_stack => {
+                let ns = self.draw_stack_outage(range.max_ns).max(range.min_ns);
+                fault.duration = Some((ns, ns).into());
+                true
+            }
             _ => false,
         };
         // At a flush, half of the power losses get a drawn state of the disk, and the rest lose all its
@@ -531,6 +554,7 @@ impl<'p> FaultInjector<'p> {
     /// Draws how a fault ends, unless it `runs_out`.
     fn draw_strike(&mut self, at: u64, step: DenseStep, runs_out: bool) -> Strike {
         let is_outage = matches!(step, DenseStep::Partition | DenseStep::Pause);
+        let is_stack = self.index.is_stack;
         let stream = self.random.stream(SEQUENCE);
         let reactions =
             (is_outage && stream.below(REACTION_ODDS) == 0).then(|| stream.range(1, MAX_REACTIONS));
@@ -544,7 +568,9 @@ impl<'p> FaultInjector<'p> {
         Strike {
             began_ns: at,
             earliest_end_ns: if runs_out { u64::MAX } else { at + least_ns },
-            linger_ns: Some(draw_or_zero(true, LINGER_NS)),
+            // No write tells when the next fault may join a stack's slow network.
+            linger_ns: Some(draw_or_zero(true, LINGER_NS))
+                .filter(|_| !is_stack || step != DenseStep::Other),
             reactions_left: reactions.filter(|_| !runs_out),
             may_overlap: step == DenseStep::Other && !runs_out,
             measurements_left: if is_outage { MEASUREMENTS } else { 0 },
