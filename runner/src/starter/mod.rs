@@ -9,6 +9,9 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 mod sdk;
+mod servers;
+
+pub(crate) use self::servers::StarterLanguage;
 
 /// The project cannot be created.
 #[derive(Debug, Error, Diagnostic)]
@@ -79,6 +82,11 @@ fn files(name: &str) -> Vec<(PathBuf, String)> {
 /// # Errors
 /// The name is invalid, or the directory is not empty or not writable.
 pub fn write(dir: &Path) -> Result<String, StarterError> {
+    write_in(dir, StarterLanguage::Rust)
+}
+
+/// Like [`write()`], for the project in any language.
+pub(crate) fn write_in(dir: &Path, language: StarterLanguage) -> Result<String, StarterError> {
     let name = dir.file_name().unwrap_or_default();
     let name = name.to_string_lossy().into_owned();
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
@@ -97,7 +105,7 @@ pub fn write(dir: &Path) -> Result<String, StarterError> {
         let dir = dir.to_owned();
         return Err(StarterError::Exists { folder: dir });
     }
-    for (path, text) in files(&name) {
+    for (path, text) in servers::files(&name, language).unwrap_or_else(|| files(&name)) {
         let path = dir.join(path);
         let parent = path.parent().unwrap_or(dir);
         fs::create_dir_all(parent).map_err(unwritable(parent))?;

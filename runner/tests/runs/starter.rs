@@ -22,17 +22,21 @@ fn commands(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The short form of the next test.
+/// The short form of the other tests.
 #[test]
 fn a_new_project_has_a_valid_scenario() {
-    let parent = ScratchDir::new();
-    assert_eq!(
-        chaosrun(parent.path(), &["new", "demo"]).status.code(),
-        PASSED
-    );
-    let listed = chaosrun(&parent.path().join("demo"), &["list", "."]);
-    assert_eq!(listed.status.code(), PASSED, "{}", output_text(&listed));
-    assert!(output_text(&listed).contains("demo.kdl"));
+    for language in ["rust", "go", "python", "node"] {
+        let parent = ScratchDir::new();
+        assert_eq!(
+            chaosrun(parent.path(), &["new", "demo", "--language", language])
+                .status
+                .code(),
+            PASSED
+        );
+        let listed = chaosrun(&parent.path().join("demo"), &["list", "."]);
+        assert_eq!(listed.status.code(), PASSED, "{}", output_text(&listed));
+        assert!(output_text(&listed).contains("demo.kdl"));
+    }
 }
 
 #[test]
@@ -153,4 +157,67 @@ fn in_ci(project: &Path) {
             output_text(&output)
         );
     }
+}
+
+/// Finds the bug of a project without the SDK, and confirms the fix that its README gives.
+fn finds_and_fixes(language: &str, source: &str) {
+    let parent = ScratchDir::new();
+    let project = parent.path().join("demo");
+    let run = |dir: &Path, line: &str, code| {
+        let output = chaosrun(dir, &Vec::from_iter(line.split(' ').skip(1)));
+        assert_eq!(
+            output.status.code(),
+            code,
+            "{line}: {}",
+            output_text(&output)
+        );
+        output_text(&output)
+    };
+    run(
+        parent.path(),
+        &format!("chaosrun new demo --language {language}"),
+        PASSED,
+    );
+    let readme = fs::read_to_string(project.join("README.md")).unwrap();
+    let [find, confirm] = commands(&readme)[..] else {
+        panic!("the README does not have the expected commands");
+    };
+    let found = run(&project, find, PROPERTY_FAILED);
+    assert!(
+        found.contains("server lost power") && found.contains(" at server"),
+        "{found}"
+    );
+    let fix = readme
+        .split_once("`BUG` by\n`")
+        .unwrap()
+        .1
+        .split('`')
+        .next()
+        .unwrap();
+    let text = fs::read_to_string(project.join(source)).unwrap();
+    let comment = text
+        .lines()
+        .find(|line| line.contains("BUG"))
+        .unwrap()
+        .trim_start();
+    fs::write(project.join(source), text.replace(comment, fix)).unwrap();
+    run(&project, confirm, PASSED);
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_go_project_has_a_bug_with_a_fix() {
+    finds_and_fixes("go", "server/main.go");
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_python_project_has_a_bug_with_a_fix() {
+    finds_and_fixes("python", "server.py");
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_node_project_has_a_bug_with_a_fix() {
+    finds_and_fixes("node", "server.js");
 }
