@@ -31,7 +31,7 @@ pub(super) fn utc_date() -> String {
 }
 
 /// The CPU time that all threads of this process have used.
-pub(super) fn cpu_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
@@ -68,6 +68,29 @@ impl Deadline {
             || self.cpu.is_some_and(|end| recent_cpu_time() >= end)
     }
 
+    /// What is left of the budgets of wall time and of CPU time.
+    pub fn left(self) -> (Option<Duration>, Option<Duration>) {
+        (
+            self.wall.map(|end| end.saturating_duration_since(now())),
+            self.cpu.map(|end| end.saturating_sub(cpu_time())),
+        )
+    }
+
+    /// The time by which a budget has been exceeded.
+    pub fn overrun(self) -> Duration {
+        let wall = self.wall.map(|end| now().saturating_duration_since(end));
+        wall.max(self.cpu.map(|end| cpu_time().saturating_sub(end)))
+            .unwrap_or_default()
+    }
+
+    /// The later of two deadlines with the same kinds of budget.
+    pub fn or_later(self, other: Self) -> Self {
+        Self {
+            wall: self.wall.max(other.wall),
+            cpu: self.cpu.max(other.cpu),
+        }
+    }
+
     /// The deadline that leaves `reserve` of each budget.
     pub fn sooner(self, reserve: Duration) -> Self {
         Self {
@@ -81,10 +104,7 @@ impl Deadline {
     /// The deadline that grants `parts` in `of` of what is left.
     pub fn share(self, parts: u32, of: u32) -> Self {
         let part = |left: Duration| left / of * parts;
-        Self::after(
-            self.wall
-                .map(|end| part(end.saturating_duration_since(now()))),
-            self.cpu.map(|end| part(end.saturating_sub(cpu_time()))),
-        )
+        let (wall, cpu) = self.left();
+        Self::after(wall.map(part), cpu.map(part))
     }
 }

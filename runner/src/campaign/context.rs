@@ -182,6 +182,11 @@ impl Campaign {
         result
     }
 
+    /// Tells observers how far the current step has come.
+    pub(super) fn set_step_status(&self, text: &str) {
+        self.emit(CampaignEvent::Search(SearchEvent::StepStatus { text }));
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.cancel.load(Ordering::Relaxed)
     }

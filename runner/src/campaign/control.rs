@@ -6,7 +6,9 @@ use super::finding::DerivedRun;
 use super::recompile::{compile_derived, is_copy};
 use super::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
+use crate::outcome::finding::MISSING_FILE;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+use crate::plan::Plan;
 use crate::plan::suite::SuiteRole;
 
 const DIRECTORY: &str = "without-faults";
@@ -14,11 +16,17 @@ const DIRECTORY: &str = "without-faults";
 const LOAD_NS: u64 = 2_000_000_000;
 
 impl Sweep<'_> {
+    /// Whether the scenario's tests run without faults first.
+    pub fn has_control(&self) -> bool {
+        let plan = self.selected.plan();
+        let has_faults = !plan.faults.schedule.is_empty() || !plan.faults.random.is_empty();
+        !plan.suite.is_empty() && has_faults && !is_copy(self.selected)
+    }
+
     /// Returns the report of the run without faults if the scenario's own runs would say nothing.
     pub fn failed_control(&self) -> Result<Option<RunReport>, CampaignError> {
         let plan = self.selected.plan();
-        let has_faults = !plan.faults.schedule.is_empty() || !plan.faults.random.is_empty();
-        if plan.suite.is_empty() || !has_faults || is_copy(self.selected) {
+        if !self.has_control() {
             return Ok(None);
         }
         let out_dir = self
@@ -61,12 +69,7 @@ impl Sweep<'_> {
         };
         let full = text(plan.run.duration_ns);
         let mut report = run(if fits { &short } else { &full })?;
-        // A check may demand more load than the short run has.
-        let has_loads = plan
-            .suite
-            .iter()
-            .any(|command| command.role == SuiteRole::Load);
-        if fits && has_loads && short != full && report.totals.failed > 0 {
+        if fits && short != full && may_need_more_load(plan, &report) {
             report = run(&full)?;
         }
         let mut is_broken = false;
@@ -91,21 +94,52 @@ impl Sweep<'_> {
             }
         }
         if is_broken && report.findings.is_empty() {
-            report.errors.push(broken_test());
+            report.errors.push(broken_test(&report));
         }
         Ok((is_broken || !report.errors.is_empty()).then(|| report.finish()))
     }
 }
 
-fn broken_test() -> ToolError {
+/// Whether a check has failed that may demand more load than a short run has.
+fn may_need_more_load(plan: &Plan, report: &RunReport) -> bool {
+    let mut loads = plan
+        .suite
+        .iter()
+        .filter(|command| command.role == SuiteRole::Load);
+    // The output of a load is evidence only if it has never succeeded.
+    let has_succeeded = |name: &str| {
+        report
+            .properties
+            .iter()
+            .any(|it| it.name == name && it.evidence.is_empty())
+    };
+    report.totals.failed > 0
+        && missing_file(report).is_none()
+        && loads.any(|load| has_succeeded(&load.name))
+}
+
+fn missing_file(report: &RunReport) -> Option<&str> {
+    let mut evidence = report.properties.iter().flat_map(|it| &it.evidence);
+    evidence
+        .find(|it| it.label == MISSING_FILE)
+        .map(|it| &*it.text)
+}
+
+fn broken_test(report: &RunReport) -> ToolError {
+    let help = match missing_file(report) {
+        Some(name) => {
+            format!("`{name}` is neither in the image nor in a bind mount of the command's service")
+        }
+        None => {
+            "the commands run on a node of their own: reach services by name, and give slow ones a \
+                 health check"
+                .to_owned()
+        }
+    };
     ToolError {
         cause: ErrorCause::Interrupted,
         code: "chaosrun::run::broken_test".to_owned(),
         message: "the tests do not pass even without faults, so none were injected".to_owned(),
-        help: Some(
-            "the commands run on a node of their own: reach services by name, and give slow ones \
-                     a health check"
-                .to_owned(),
-        ),
+        help: Some(help),
     }
 }

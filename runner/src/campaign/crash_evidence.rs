@@ -9,12 +9,14 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
 
 use super::Campaign;
+use super::callers::name_callers;
 use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
 use crate::debug::crash::SyncAdvice;
 use crate::debug::session::{DebugSession, ExplainedCrash, SyncInjector, UntracedChange};
 use crate::explore::search::Search;
+
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
 use crate::plan::ModelRule;
@@ -86,6 +88,7 @@ impl CrashReplayer<'_> {
         let has_crash = ["kill", "power-loss", "process-kill", "call-error"]
             .iter()
             .any(|kind| kinds.contains(*kind));
+
         has_crash && self.plan.has(ModelRule::CrashTests) && disks.any(|disk| disk.mount.is_some())
     }
 
@@ -170,11 +173,23 @@ impl Sweep<'_> {
     /// Explains the first finding of this sweep's only run.
     pub(super) fn explain_crash(&self, report: &mut RunReport) -> Option<()> {
         let replayer = self.replayer();
-        let finding = report
-            .findings
-            .first_mut()
-            .filter(|it| replayer.can_explain(it))?;
-        replayer.explain(&mut replayer.session()?, finding)
+        let finding = report.findings.first_mut()?;
+        // A replay of a stack costs as much as its whole search. `triage` has the explanation.
+        if replayer.plan.is_tested_stack() {
+            return None;
+        }
+        // A crash test's explanation has its own source lines.
+        let names_callers = replayer.plan.faults.exhaustive.is_empty()
+            && finding.faults.steps.iter().any(|step| step.call.is_some());
+        if !names_callers && !replayer.can_explain(finding) {
+            return None;
+        }
+        let mut session = replayer.session()?;
+        if names_callers {
+            let is_own = |file: &str| self.selected.source_text(file).is_some();
+            name_callers(&mut session, &mut finding.faults.steps, is_own);
+        }
+        replayer.explain(&mut session, finding)
     }
 
     /// Examines the run without faults, and a timeline of each further route. The outer `None` means that a

@@ -24,11 +24,12 @@ use crate::run::cluster::{self, ClusterError, HostResources};
 use crate::run::{RunError, RunSetup};
 
 /// The commands that a bug report suggests, with their descriptions.
-const NEXT_STEPS: [(&str, &str); 4] = [
+const NEXT_STEPS: [(&str, &str); 5] = [
     ("reproduce", "Reproduce the failure"),
     ("debug", "Open it in the debugger"),
     ("minimize", "Minimize the faults"),
     ("causes", "Find when the failure became likely"),
+    ("check-fix", "After a change, check that the bug is gone"),
 ];
 
 /// A debug session cannot start.

@@ -5,6 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_simulator::internal::SuspectedFaults;
+
 use super::bundler::ImageBundler;
 use super::clock::Deadline;
 use super::error::{CampaignError, Classify, ErrorClass};
@@ -55,6 +57,8 @@ pub(super) struct FindingCandidate<'a> {
     pub forks: Vec<ForkSpec>,
     /// Individual decisions that are redrawn with other seeds.
     pub redraws: Vec<RedrawSpec>,
+    /// What the search knows about the faults that did the damage.
+    pub suspects: Option<SuspectedFaults>,
     /// Text for the scenario's header that says where the failure was found.
     pub provenance: String,
     /// The number of timelines in which the property failed.

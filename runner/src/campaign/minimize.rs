@@ -1,6 +1,7 @@
 //! Minimizing the failures of a recording into scenarios with as few faults as possible.
 
 mod passes;
+mod suspects;
 
 use std::path::{Path, PathBuf};
 
@@ -9,6 +10,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 pub(super) use self::passes::minimize_finding;
+pub(super) use self::suspects::report_single_fault;
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
@@ -283,6 +285,7 @@ fn minimize_all(
             deadline: sweep.deadline,
             forks: plan.run.forks.clone(),
             redraws: plan.run.redraws.clone(),
+            suspects: None,
             provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),
             timelines: 1,
             from_search: false,

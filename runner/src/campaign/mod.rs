@@ -19,6 +19,7 @@
 //! a flag cancels running work. A failed property is a result, not a [`CampaignError`].
 
 pub(crate) mod bundler;
+mod callers;
 mod canaries;
 pub(crate) mod check;
 pub(crate) mod clock;
@@ -73,6 +74,7 @@ mod shard;
 mod shard_set;
 mod side_runs;
 mod site;
+mod skipped_seeds;
 pub(crate) mod snapshot;
 mod spanned_error;
 mod start_point;

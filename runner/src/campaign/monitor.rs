@@ -28,6 +28,8 @@ pub(super) struct MonitorOptions<'a> {
     pub ignore_cancel: bool,
     /// Stop each run at this virtual time, in nanoseconds since power-on.
     pub until_ns: Option<u64>,
+    /// Start no more runs after this.
+    pub deadline: Option<clock::Deadline>,
     /// Called with the index of each run before it starts.
     pub prepare: Option<&'a (dyn Fn(usize) + Sync)>,
 }
@@ -142,7 +144,12 @@ impl BatchObserver for BatchMonitor<'_> {
         timer.timing.duration_ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         drop(timer);
         self.emit(CampaignEvent::RunFinished { run, outcome });
-        !self.is_cancelled() && (!self.options.fail_fast || has_not_failed(outcome))
+        !self.is_cancelled()
+            && !self
+                .options
+                .deadline
+                .is_some_and(clock::Deadline::has_passed)
+            && (!self.options.fail_fast || has_not_failed(outcome))
     }
 }
 

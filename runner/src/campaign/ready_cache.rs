@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
+use chaosrun_simulator::internal::lock;
 use chaosrun_vmm::envelope::EnvelopeFormat;
 
 use super::context::{BootMode, Campaign};
@@ -30,6 +31,7 @@ pub(super) struct DiskReadyCache {
     files: Arc<DiskCache>,
     /// Threads that write snapshots while their runs continue.
     writers: Mutex<Vec<SnapshotWriter>>,
+    held: Mutex<Option<(String, StoredRun)>>,
 }
 
 struct SnapshotWriter {
@@ -66,6 +68,7 @@ impl Campaign {
             campaign: self.clone(),
             files: Arc::new(files),
             writers: Mutex::default(),
+            held: Mutex::default(),
         }))
     }
 }
@@ -120,6 +123,18 @@ impl ReadyCache for DiskReadyCache {
         self.campaign
             .note(&format!("discarding the cached snapshot {path}: {why}"));
         self.files.remove(name);
+        lock(&self.held).take();
+    }
+
+    fn hold(&self, name: &str, run: &StoredRun) {
+        *lock(&self.held) = Some((name.to_owned(), run.clone()));
+    }
+
+    fn held(&self, name: &str) -> Option<StoredRun> {
+        let held = lock(&self.held);
+        held.as_ref()
+            .filter(|(own, _)| own == name)
+            .map(|(_, run)| run.clone())
     }
 }
 

@@ -315,6 +315,7 @@ impl Campaign {
             .map(|store| KnownFindings::retry(store, &sweep))
             .transpose()?;
         sweep.known = known.as_ref();
+        sweep.limits_seeds = !is_search && matches!(start, StartPoint::PowerOn);
         let mut result = match explore {
             Some(explore) => {
                 let mut result =
@@ -411,6 +412,7 @@ impl Campaign {
             interruptible: true,
             site: JobSite::Local,
             is_partial: false,
+            limits_seeds: false,
             known: None,
             settings: None,
             deadline: super::clock::Deadline::after(options.time_budget, options.cpu_budget),
@@ -481,9 +483,14 @@ fn conclude(sweep: &Sweep<'_>, mut result: SweepResult) -> SweepResult {
         mark_suspects(first, suspects);
     }
     if !reports.is_empty() {
+        let write = || {
+            sweep
+                .out_dir
+                .write_documents(reports, &|name| sweep.selected.source_text(name))
+        };
         *unwritten = unwritten.take().or(sweep
-            .out_dir
-            .write_documents(reports, &|name| sweep.selected.source_text(name))
+            .campaign
+            .waiting_for("writing the reports", write)
             .err());
     }
     result

@@ -26,7 +26,7 @@ pub struct RunOptions {
     /// Write a recording of passing runs too.
     pub record: bool,
     /// The host time for searching and minimizing each scenario. When it is up, the smallest reproducers
-    /// so far are reported.
+    /// so far are reported. A sweep starts no further seed.
     pub time_budget: Option<std::time::Duration>,
     /// Like [`Self::time_budget`], in the CPU time of this process.
     pub cpu_budget: Option<std::time::Duration>,

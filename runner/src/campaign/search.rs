@@ -268,7 +268,7 @@ pub(super) fn run(
     if let (Some(search), Some(report)) = (&search, reports.first_mut()) {
         report.exploration = Some(summary(search, explore, &reason));
         unwritten = inconclusive::add_to_report(search, sweep, report).err();
-        inconclusive::add_hidden_time(search, report);
+        inconclusive::add_hidden_time(search, sweep, report);
         inconclusive::add_untried_faults(search, sweep, &reason, report);
         sweep.warn_of_unsynced_names(report);
         if was_cancelled {
@@ -289,12 +289,23 @@ pub(super) fn run(
         unwritten = unwritten.or(written.err());
     }
     reports.extend(suppressed);
+    note_overrun(sweep);
     let suspects = search.map(|search| search.suspects).unwrap_or_default();
     Ok(SweepResult {
         reports,
         unwritten,
         suspects,
     })
+}
+
+/// Says why a search has taken noticeably longer than its budget.
+fn note_overrun(sweep: &Sweep<'_>) {
+    if let seconds @ 2.. = sweep.deadline.overrun().as_secs() {
+        sweep.campaign.note(&format!(
+            "this took {seconds} s more than its budget, because a report needs a whole run and the first \
+             finding is always minimized"
+        ));
+    }
 }
 
 fn rounds_left(search: &Search, explore: &ExploreSpec) -> String {

@@ -64,4 +64,16 @@ pub enum SearchEvent<'a> {
         /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
         what: Option<&'a str>,
     },
+    /// How far the step has come that [`Self::Waiting`] or [`Self::MinimizeStarted`] has begun.
+    #[non_exhaustive]
+    StepStatus {
+        /// Words for the user, such as `down to 3 faults `.
+        text: &'a str,
+    },
+    /// Precedes [`Self::Started`].
+    #[non_exhaustive]
+    TimeLimit {
+        /// About how long the search may take from now on, if nothing else ends it.
+        left: std::time::Duration,
+    },
 }

@@ -34,7 +34,7 @@ use crate::executor::{RunExecutor, RunRequest};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
 use crate::outcome::text::{path_argument, shell_line};
-use crate::outcome::time::{counted, human_duration};
+use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
@@ -74,6 +74,8 @@ pub(super) struct Sweep<'a> {
     pub interruptible: bool,
     /// When searching and minimizing must stop.
     pub deadline: super::clock::Deadline,
+    /// Whether no further seed starts after that.
+    pub limits_seeds: bool,
     pub site: JobSite<'a>,
     /// Whether results of other shards are missing, which may reach what these runs do not.
     pub is_partial: bool,
@@ -169,6 +171,7 @@ impl Sweep<'_> {
             quiet: self.quiet,
             ignore_cancel: !self.interruptible,
             until_ns: None,
+            deadline: self.limits_seeds.then_some(self.deadline),
             prepare: Some(&prepare),
         };
         let seeds: Vec<u64> = requests.iter().map(|request| request.tape.seed()).collect();
@@ -198,8 +201,7 @@ impl Sweep<'_> {
             }
         }
         repeats::note_repeats(self.campaign, &mut reports, &digests);
-        let was_interrupted = self.campaign.is_cancelled() || !self.fail_fast;
-        note_skipped_seeds(&mut reports, runs.len(), was_interrupted);
+        self.note_skipped_seeds(&mut reports);
         Ok(reports)
     }
 
@@ -575,21 +577,6 @@ fn take_unreached(outcome: &mut RunOutcome, decider: &str) -> Vec<SkippedPropert
         reason: format!("not reached here; {decider} decides it"),
     });
     skipped.collect()
-}
-
-/// Notes in the last report how many seeds were skipped, and why.
-fn note_skipped_seeds(reports: &mut [RunReport], wanted: usize, cancelled: bool) {
-    let missing = wanted - reports.len();
-    let Some(last) = reports.last_mut().filter(|_| missing > 0) else {
-        return;
-    };
-    let what = format!("{} of {}", missing, counted(wanted as u64, "seed", "seeds"));
-    if cancelled {
-        mark_interrupted(last, &what);
-    } else {
-        let note = format!("{what} were not run because of --fail-fast");
-        last.notes.push(note);
-    }
 }
 
 /// Adds an error saying that `what` was not run, so that the report cannot pass.

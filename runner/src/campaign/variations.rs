@@ -207,6 +207,12 @@ impl Sweep<'_> {
     ) -> VariationRates {
         let mut rates = VariationRates::default();
         while rates.still_needed() > 0 && !self.campaign.is_cancelled() {
+            self.campaign.set_step_status(&format!(
+                "variation {}; {} of the {} failures that calibrate the test",
+                rates.tried + 1,
+                rates.failed_before,
+                FaultVariations::NEEDED_FAILURES
+            ));
             // No more than are certain to be needed, because a further one could fail.
             let numbers =
                 (1..=rates.still_needed().min(self.jobs as u64)).map(|number| rates.tried + number);

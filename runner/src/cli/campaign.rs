@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use chaosrun_artifact::internal::Heartbeat;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::dashboard::BoundDashboards;
@@ -80,6 +81,7 @@ impl EventPrinter {
             CampaignEvent::Checked(file) => drop(self.messages.show(file)),
             CampaignEvent::Preparing => interrupt::install(),
             CampaignEvent::Prepared { dirs } => {
+                super::costs::end_preparation();
                 if let Some(address) = self.dashboard {
                     self.servers.bind(dirs, address);
                 }
@@ -134,6 +136,8 @@ struct BatchDisplay {
     /// Counts the finished runs, if there are more than two.
     total: Option<ProgressBar>,
     bars: BTreeMap<usize, ProgressBar>,
+    /// Set if stderr is not a terminal.
+    heartbeat: Option<Heartbeat>,
 }
 
 impl BatchDisplay {
@@ -153,6 +157,9 @@ impl BatchDisplay {
         });
         let mut seen = BTreeSet::new();
         Self {
+            heartbeat: screen
+                .is_none()
+                .then(|| Heartbeat::start(format!("running {}", short_line(&name)), say)),
             name: short_line(&name),
             runs: seeds
                 .iter()
@@ -190,6 +197,16 @@ impl BatchDisplay {
     }
 
     fn advance(&self, run: usize, progress: &RunProgress, elapsed: Duration) {
+        if let Some(heartbeat) = &self.heartbeat {
+            heartbeat.set_status(match progress.ready_ns {
+                Some(ready_ns) => format!(
+                    "{} is {} s past its start-up",
+                    self.label(run),
+                    seconds_millis(progress.now_ns - ready_ns)
+                ),
+                None => format!("{} is starting its nodes", self.label(run)),
+            });
+        }
         let Some(bar) = self.bars.get(&run) else {
             return;
         };

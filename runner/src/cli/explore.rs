@@ -185,6 +185,8 @@ impl ExploreArgs {
         )?;
         options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;
-        self.options.publish_results(results)
+        let exit = self.options.publish_results(results)?;
+        super::costs::show();
+        Ok(exit)
     }
 }

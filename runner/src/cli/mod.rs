@@ -21,6 +21,7 @@ mod check;
 mod check_fix;
 mod color;
 mod completions;
+mod costs;
 mod coverage;
 mod crash_test;
 mod dashboard;

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::diagnostics::MessageArgs;
 use super::engines::EngineArgs;
@@ -12,7 +13,7 @@ use super::progress::say;
 use super::remote::RemoteArgs;
 use super::seeds::SeedsArg;
 use super::suite::SuiteArgs;
-use super::{Exit, Failure, OrExit, print, stdio};
+use super::{Exit, Failure, OrExit, print, stdio, units};
 use crate::boot::MachineEngine;
 use crate::campaign::{
     BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
@@ -42,6 +43,12 @@ pub(super) struct RunArgs {
     /// The execution engine of the nodes that do not name their own.
     #[arg(long = "engine", value_enum, value_name = "ENGINE")]
     default_engine: Option<MachineEngine>,
+    /// Stop after about this much host time, such as `10m`: a search ends, and no further seed starts.
+    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
+    time: Option<u64>,
+    /// Like `--for`, but in CPU time, so that other load on the host does not shorten the run.
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
+    cpu: Option<u64>,
     #[command(flatten)]
     suite: SuiteArgs,
     #[command(flatten)]
@@ -106,6 +113,8 @@ impl RunArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let (campaign, mut options) = (self.options.campaign(), self.options.run_options());
         options.canaries = self.canaries;
+        options.time_budget = self.time.map(Duration::from_nanos);
+        options.cpu_budget = self.cpu.map(Duration::from_nanos);
         if let Some(path) = &self.from {
             return self
                 .options
@@ -127,6 +136,7 @@ impl RunArgs {
         if let (Exit::Passed, Some(next)) = (exit, next) {
             say(&format!("        to search other timelines: {next}"));
         }
+        super::costs::show();
         Ok(exit)
     }
 }

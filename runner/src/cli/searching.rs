@@ -5,48 +5,49 @@ use std::io::IsTerminal;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use chaosrun_artifact::internal::Heartbeat;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::progress::{now, say, show};
-use super::site_progress::SiteProgress;
+use super::site_progress::{SiteProgress, rough_time, time_at_pace};
 use crate::campaign::SearchEvent;
 use crate::explore::search::Search;
 use crate::outcome::text::{path_argument, shell_line, short_line};
-use crate::outcome::time::counted;
+use crate::outcome::time::{counted, thousands};
 use crate::plan::Plan;
-
-/// The time between two progress lines when stderr is not a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Prints [`SearchEvent`]s to stderr.
 #[derive(Default)]
 pub(super) struct SearchDisplay {
     search: Mutex<Option<SearchProgress>>,
-    spinner: Mutex<Option<ProgressBar>>,
+    /// The steps in progress that have no display of their own, from the outermost.
+    steps: Mutex<Vec<StepDisplay>>,
+    time_limit: Mutex<Duration>,
 }
 
 impl SearchDisplay {
     pub fn handle(&self, event: SearchEvent<'_>) {
         let mut progress = self.search.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut spinner = self.spinner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut time_limit = self
+            .time_limit
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         match event {
-            SearchEvent::Waiting { what } => {
-                clear(spinner.take());
-                *spinner = what
-                    .filter(|_| std::io::stderr().is_terminal())
-                    .and_then(|what| {
-                        start_spinner(what.to_owned(), "{spinner} {prefix} ({elapsed})")
-                    });
+            SearchEvent::Waiting { what: Some(what) } => steps.push(StepDisplay::spinner(what)),
+            SearchEvent::Waiting { what: None } | SearchEvent::MinimizeFinished => {
+                drop(steps.pop())
             }
+            SearchEvent::TimeLimit { left } => *time_limit = left,
             SearchEvent::Started {
                 plan,
                 max_rounds,
                 search,
             } => {
-                *progress = Some(SearchProgress::new(plan, max_rounds, search));
+                *progress = Some(SearchProgress::new(plan, max_rounds, *time_limit, search));
             }
             SearchEvent::Round { search } | SearchEvent::Branch { search } => {
-                progress.iter_mut().for_each(|it| it.update(search))
+                progress.iter().for_each(|it| it.update(search))
             }
             SearchEvent::Found {
                 property,
@@ -64,79 +65,168 @@ impl SearchDisplay {
             }
             SearchEvent::MinimizeStarted { property } => {
                 let title = format!("minimizing the faults of `{}`", short_line(property));
-                *spinner = start_spinner(title, "{spinner} {prefix} ({elapsed}), {msg}");
+                say_in_log(&title);
+                steps.push(StepDisplay::spinner(&title));
             }
-            SearchEvent::MinimizeProgress { faults, runs } => {
-                if let Some(spinner) = &*spinner {
-                    let faults = counted(faults as u64, "fault", "faults");
-                    spinner.set_message(format!(
-                        "trying {faults} ({} so far)",
-                        counted(runs as u64, "run", "runs")
-                    ));
-                }
+            SearchEvent::StepStatus { text } => {
+                steps.last().iter().for_each(|it| it.set_status(text))
             }
-            SearchEvent::MinimizeFinished => clear(spinner.take()),
+            SearchEvent::MinimizeProgress { .. } => {}
         }
+    }
+}
+
+/// A step in progress: a bar on a terminal, and a line every few seconds elsewhere.
+enum StepDisplay {
+    Bar(ProgressBar),
+    Lines { title: String, heartbeat: Heartbeat },
+}
+
+impl StepDisplay {
+    fn spinner(title: &str) -> Self {
+        Self::new(
+            title,
+            "{spinner} {prefix} ({elapsed}) {msg}",
+            ProgressBar::new_spinner,
+        )
+    }
+
+    fn new(title: &str, template: &str, new_bar: impl FnOnce() -> ProgressBar) -> Self {
+        if !std::io::stderr().is_terminal() {
+            let heartbeat = Heartbeat::start(title.to_owned(), say);
+            return Self::Lines {
+                title: title.to_owned(),
+                heartbeat,
+            };
+        }
+        let screen = MultiProgress::new();
+        let bar = screen.add(new_bar());
+        show(Some(screen));
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            bar.set_style(style.progress_chars("=> "));
+        }
+        bar.set_prefix(title.to_owned());
+        bar.enable_steady_tick(Duration::from_millis(100));
+        Self::Bar(bar)
+    }
+
+    fn set_status(&self, status: &str) {
+        match self {
+            Self::Bar(bar) => bar.set_message(status.to_owned()),
+            Self::Lines { title, heartbeat } => heartbeat.set_status(format!("{title}: {status}")),
+        }
+    }
+}
+
+impl Drop for StepDisplay {
+    fn drop(&mut self) {
+        if let Self::Bar(bar) = self {
+            bar.finish_and_clear();
+            show(None);
+        }
+    }
+}
+
+/// Announces a step, unless a terminal shows its bar.
+fn say_in_log(title: &str) {
+    if !std::io::stderr().is_terminal() {
+        say(&format!("chaosrun: {title}"));
     }
 }
 
 /// The display of one running search.
 struct SearchProgress {
     name: String,
-    bar: Option<ProgressBar>,
+    display: Option<StepDisplay>,
     started: Instant,
+    time_limit: Duration,
+    /// The number of branches after which the search ends, if it has one.
+    max_branches: Option<u64>,
+    /// Whether it ends once it has tried every fault.
+    is_exhaustive: bool,
     /// The number of branches before this invocation, which do not count toward its speed.
     resumed_branches: u64,
     resumed: SiteProgress,
-    /// When the last progress line was printed, relative to `started`.
-    last_line: Duration,
 }
 
 impl SearchProgress {
-    fn new(plan: &Plan, max_rounds: u64, search: &Search) -> Self {
+    fn new(plan: &Plan, max_rounds: u64, time_limit: Duration, search: &Search) -> Self {
         let name = match plan.variant.as_str() {
             "" => short_line(&plan.name),
             variant => short_line(&format!("{}[{variant}]", plan.name)),
         };
-        let template = match max_rounds {
-            crate::explore::UNLIMITED_ROUNDS => "{prefix} for {elapsed}, round {pos}\n  {wide_msg}",
-            _ => "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}",
+        let is_exhaustive = !plan.faults.exhaustive.is_empty();
+        // The round of an island has any number of branches.
+        let has_end = max_rounds != crate::explore::UNLIMITED_ROUNDS
+            && search.islands.is_none()
+            && !is_exhaustive;
+        let max_branches = has_end.then(|| max_rounds.saturating_mul(search.settings.branches));
+        let template = match max_branches {
+            Some(_) => "{prefix} [{wide_bar}] {elapsed}\n  {wide_msg}",
+            None => "{prefix} for {elapsed}\n  {wide_msg}",
         };
-        let bar = show_bar(format!("exploring {name}"), template, || {
-            ProgressBar::new(max_rounds)
-        });
-        Self {
+        let title = format!("exploring {name}");
+        say_in_log(&title);
+        let progress = Self {
             name,
-            bar,
+            display: Some(StepDisplay::new(&title, template, || {
+                ProgressBar::new(max_branches.unwrap_or(0))
+            })),
             started: now(),
+            time_limit,
+            max_branches,
+            is_exhaustive,
             resumed_branches: search.branches,
             resumed: SiteProgress::of(search),
-            last_line: Duration::ZERO,
-        }
+        };
+        progress.update(search);
+        progress
     }
 
-    fn update(&mut self, search: &Search) {
-        let elapsed = self.started.elapsed();
-        match &self.bar {
-            Some(bar) => {
-                bar.set_position(search.rounds.len() as u64);
-                bar.set_message(self.status(search));
-            }
-            None if elapsed >= self.last_line + LINE_INTERVAL => {
-                self.last_line = elapsed;
-                let rounds = counted(search.rounds.len() as u64, "round", "rounds");
-                say(&format!(
-                    "chaosrun: exploring {}: {rounds}, {}",
-                    self.name,
-                    self.status(search)
-                ));
-            }
-            None => {}
+    fn update(&self, search: &Search) {
+        let Some(display) = &self.display else { return };
+        if let StepDisplay::Bar(bar) = display {
+            bar.set_position(search.branches);
         }
+        let running = thousands(
+            search
+                .branches
+                .saturating_add(1)
+                .min(self.max_branches.unwrap_or(u64::MAX)),
+        );
+        let of_all = self
+            .max_branches
+            .map(|all| format!(" of {}", thousands(all)))
+            .unwrap_or_default();
+        let mut text = format!("timeline {running}{of_all}");
+        if let Some(left) = self.time_left(search) {
+            text += &format!(", ends in about {}", rough_time(left));
+        }
+        if search.branches > self.resumed_branches {
+            text += &format!("; {}", self.status(search));
+        }
+        display.set_status(&text);
+    }
+
+    /// The time until the first limit ends the search, unless a finding does so. `None` while its pace is
+    /// unknown.
+    fn time_left(&self, search: &Search) -> Option<Duration> {
+        let (elapsed, done) = (
+            self.started.elapsed(),
+            search.branches - self.resumed_branches,
+        );
+        let by_pace = match self.max_branches {
+            Some(all) => time_at_pace(elapsed, done, all.saturating_sub(search.branches))?,
+            None if self.is_exhaustive => {
+                SiteProgress::of(search).time_left(self.resumed, elapsed)?
+            }
+            None => Duration::MAX,
+        };
+        Some(by_pace.min(self.time_limit.saturating_sub(elapsed)))
     }
 
     fn finish(mut self, search: &Search, reason: &str) {
-        clear(self.bar.take());
+        self.display = None;
         let status = self.status(search);
         say(&format!(
             "chaosrun: explored {}: {status}; stopped because {reason}",
@@ -144,7 +234,7 @@ impl SearchProgress {
         ));
     }
 
-    /// The status line, such as `192 branches (21.0/s), 1 finding; 34 states, nothing new for 3 rounds`.
+    /// The pace and the results so far, such as `192 branches (21.0/s), 1 finding; 34 states`.
     fn status(&self, search: &Search) -> String {
         let millis = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)
@@ -156,7 +246,7 @@ impl SearchProgress {
             ..10 => (tenths_per(60_000), "min"),
             tenths => (tenths, "s"),
         };
-        let progress = SiteProgress::of(search).describe(self.resumed, self.started.elapsed());
+        let progress = SiteProgress::of(search).describe();
         format!(
             "{} ({}.{}/{unit}), {}; {}",
             counted(search.branches, "branch", "branches"),
@@ -181,38 +271,5 @@ fn describe_states(search: &Search) -> String {
             "{states}, nothing new for {}",
             counted(rounds, "round", "rounds")
         ),
-    }
-}
-
-fn start_spinner(title: String, template: &str) -> Option<ProgressBar> {
-    let spinner = show_bar(title, template, ProgressBar::new_spinner)?;
-    spinner.enable_steady_tick(Duration::from_millis(100));
-    Some(spinner)
-}
-
-/// Shows a bar with `title` as its prefix, or only prints the title if stderr is not a terminal.
-fn show_bar(
-    title: String,
-    template: &str,
-    new: impl FnOnce() -> ProgressBar,
-) -> Option<ProgressBar> {
-    if !std::io::stderr().is_terminal() {
-        say(&format!("chaosrun: {title}"));
-        return None;
-    }
-    let screen = MultiProgress::new();
-    let bar = screen.add(new());
-    show(Some(screen));
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style.progress_chars("=> "));
-    }
-    bar.set_prefix(title);
-    Some(bar)
-}
-
-fn clear(bar: Option<ProgressBar>) {
-    if let Some(bar) = bar {
-        bar.finish_and_clear();
-        show(None);
     }
 }

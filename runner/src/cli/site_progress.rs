@@ -22,22 +22,29 @@ pub(super) struct SiteProgress {
     /// The judged faults of a search with dense timelines, which draws faults instead of working through
     /// them.
     judged: Option<u64>,
+    /// Whether a client reports its writes. Otherwise `judged` counts all faults with an effect.
+    has_writes: bool,
 }
 
 impl SiteProgress {
     pub fn of(search: &Search) -> Self {
         let (tried, all) = search.transitions();
+        let account = &search.tally.exercised;
+        let counts = account.faults_of(account.faults.keys().map(String::as_str));
+        let has_writes = !account.operations.is_empty();
         let mut progress = Self {
+            has_writes,
             transitions: TriedCount {
                 tried: tried as u64,
                 all: all as u64,
             },
-            judged: search.has_run(SearchTechnique::Dense).then(|| {
-                let account = &search.tally.exercised;
-                account
-                    .faults_of(account.faults.keys().map(String::as_str))
-                    .judged
-            }),
+            judged: search
+                .has_run(SearchTechnique::Dense)
+                .then_some(if has_writes {
+                    counts.judged
+                } else {
+                    counts.effective
+                }),
             ..Self::default()
         };
         for site in search.call_sites() {
@@ -49,13 +56,20 @@ impl SiteProgress {
         progress
     }
 
-    /// Returns `None` if there are no sites. The estimate is from the pace since `start`, `elapsed` ago.
-    pub fn describe(self, start: Self, elapsed: Duration) -> Option<String> {
+    /// The time for the faults that remain, at the pace since `start`, `elapsed` ago.
+    pub fn time_left(self, start: Self, elapsed: Duration) -> Option<Duration> {
+        let done = self.faults.tried.saturating_sub(start.faults.tried);
+        time_at_pace(elapsed, done, self.faults.all - self.faults.tried)
+    }
+
+    /// Returns `None` if there are no sites.
+    pub fn describe(self) -> Option<String> {
         let Self {
             sites,
             transitions,
             faults,
             judged,
+            has_writes,
         } = self;
         let part =
             |count: TriedCount| format!("{} of {}", thousands(count.tried), thousands(count.all));
@@ -65,21 +79,17 @@ impl SiteProgress {
                 _ => format!("; {} call sites tried", part(sites)),
             };
             return Some(format!(
-                "{} after new writes{sites}",
-                counted(judged, "fault", "faults")
+                "{} {}{sites}",
+                counted(judged, "fault", "faults"),
+                if has_writes {
+                    "after new writes"
+                } else {
+                    "with an effect"
+                }
             ));
         }
-        let left = |count: TriedCount| count.all - count.tried;
-        let done = (faults.tried + transitions.tried)
-            .saturating_sub(start.faults.tried + start.transitions.tried);
-        let outlook = match (left(faults) + left(transitions), done) {
-            (0, _) => "; only repeats remain".to_owned(),
-            (_, 0) => String::new(),
-            (left, done) => {
-                let seconds = elapsed.as_secs().max(1).saturating_mul(left) / done;
-                format!("; trying the rest would take about {}", rough_time(seconds))
-            }
-        };
+        let is_done = faults.tried == faults.all && transitions.tried == transitions.all;
+        let outlook = if is_done { "; only repeats remain" } else { "" };
         let transitions = match transitions.all {
             0 => String::new(),
             _ => format!(", and {} transitions", part(transitions)),
@@ -94,7 +104,19 @@ impl SiteProgress {
     }
 }
 
-fn rough_time(seconds: u64) -> String {
+/// How long `left` things take, if `done` took `elapsed`.
+pub(super) fn time_at_pace(elapsed: Duration, done: u64, left: u64) -> Option<Duration> {
+    let millis = elapsed
+        .as_millis()
+        .saturating_mul(left.into())
+        .checked_div(done.into())?;
+    Some(Duration::from_millis(
+        u64::try_from(millis).unwrap_or(u64::MAX),
+    ))
+}
+
+pub(super) fn rough_time(time: Duration) -> String {
+    let seconds = time.as_secs();
     match seconds {
         ..120 => format!("{} s", seconds.max(1)),
         120..7_200 => format!("{} min", seconds / 60),
@@ -113,21 +135,24 @@ mod tests {
             faults: TriedCount { tried, all: 1_000 },
             ..SiteProgress::default()
         };
-        let describe = |start, now| {
+        let left = |start, now| {
             progress(now)
-                .describe(progress(start), Duration::from_secs(60))
-                .unwrap()
+                .time_left(progress(start), Duration::from_secs(60))
+                .map(rough_time)
         };
+        assert_eq!(left(0, 100).unwrap(), "9 min");
+        assert_eq!(left(99, 100).unwrap(), "15 h");
+        assert_eq!(left(100, 100), None);
         assert_eq!(
-            describe(0, 100),
-            "3 of 40 call sites tried with 100 of 1,000 faults; trying the rest would take about 9 min"
+            progress(100).describe().unwrap(),
+            "3 of 40 call sites tried with 100 of 1,000 faults"
         );
-        assert!(describe(99, 100).ends_with("about 15 h"));
-        assert!(describe(100, 100).ends_with("faults"));
-        assert!(describe(0, 1_000).ends_with("only repeats remain"));
-        assert_eq!(
-            SiteProgress::default().describe(progress(0), Duration::ZERO),
-            None
+        assert!(
+            progress(1_000)
+                .describe()
+                .unwrap()
+                .ends_with("only repeats remain")
         );
+        assert_eq!(SiteProgress::default().describe(), None);
     }
 }

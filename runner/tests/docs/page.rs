@@ -9,9 +9,10 @@ const RUN_BY_STARTER: &str = "run by: runner/tests/runs/starter.rs";
 
 /// Pages with one marker for all their `sh` blocks. The starter's README must not contain markers,
 /// because it is copied into users' projects.
-const PAGE_MARKERS: [(&str, &str); 2] = [
+const PAGE_MARKERS: [(&str, &str); 3] = [
     ("docs/QUICKSTART.md", RUN_BY_STARTER),
     ("runner/src/starter/README.md", RUN_BY_STARTER),
+    ("runner/src/starter/servers/README.md", RUN_BY_STARTER),
 ];
 
 /// A link target or code span, with its location as `path:line`.

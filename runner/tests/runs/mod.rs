@@ -4,6 +4,7 @@
 
 mod actions;
 mod antithesis;
+mod budgets;
 mod call_table;
 mod canaries;
 mod checkers;
@@ -47,6 +48,7 @@ mod signatures;
 mod snapshot_cache;
 mod snapshots;
 mod soundness;
+mod stack_search;
 pub mod stacks;
 mod starter;
 mod techniques;

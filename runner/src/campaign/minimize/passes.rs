@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 
 use chaosrun_simulator::internal::execute_runs;
 
+use super::suspects::spelled_out;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
@@ -110,7 +111,51 @@ impl FindingMinimizer<'_> {
             return None;
         }
         let original = self.finding.unminimized();
-        let rerun = || self.run_from_power_on(&original);
+        let (from, timing, burst) = match &self.finding.suspects {
+            Some(suspects) => {
+                self.symptom
+                    .get_or_init(|| self.finding.signature.symptom.clone());
+                let timing = FailureTiming {
+                    at_ns: suspects.quiet_ns,
+                    tail_ns: None,
+                };
+                (spelled_out(self.finding, suspects), timing, None)
+            }
+            None => self.list_faults(&original)?,
+        };
+        let minimized = self.run_passes(from, &timing, burst);
+        let minimized = minimized.unwrap_or_else(|error| {
+            self.note_skipped(&error.to_string());
+            None
+        })?;
+        let changed = |one: &Reproducer| one.decisions.len() + one.redraws.len();
+        let claim = match &minimized.difference.faults {
+            Some(_) => minimized.claim(),
+            None => {
+                let all = counted(
+                    changed(&original) as u64,
+                    "changed decision",
+                    "changed decisions",
+                );
+                minimized.claim_about(changed(&minimized.difference), &all)
+            }
+        };
+        let (property, stats) = (short_line(&self.finding.property), &minimized.tried);
+        tracing::info!(property, %stats, "minimized a finding");
+        let runs = counted(stats.total() as u64, "run", "runs");
+        self.campaign.note(&format!(
+            "the failure of `{property}` {claim} ({runs} tried)"
+        ));
+        Some(minimized)
+    }
+
+    /// Repeats the failure, and returns it with explicit faults, unless there is nothing to remove.
+    fn list_faults(
+        &self,
+        original: &Reproducer,
+    ) -> Option<(Reproducer, FailureTiming, Option<CrashBurst>)> {
+        let plan = self.finding.sweep.selected.plan();
+        let rerun = || self.run_from_power_on(original);
         let (_, outcome) = self
             .campaign
             .waiting_for("repeating the failure to list its faults", rerun)?;
@@ -145,30 +190,7 @@ impl FindingMinimizer<'_> {
         }
         let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
         let burst = burst.map(|burst| burst.with_events(&outcome.events, ready_ns));
-        let minimized = self.run_passes(from, &FailureTiming { at_ns, tail_ns }, burst);
-        let minimized = minimized.unwrap_or_else(|error| {
-            self.note_skipped(&error.to_string());
-            None
-        })?;
-        let changed = |one: &Reproducer| one.decisions.len() + one.redraws.len();
-        let claim = match &minimized.difference.faults {
-            Some(_) => minimized.claim(),
-            None => {
-                let all = counted(
-                    changed(&original) as u64,
-                    "changed decision",
-                    "changed decisions",
-                );
-                minimized.claim_about(changed(&minimized.difference), &all)
-            }
-        };
-        let (property, stats) = (short_line(&self.finding.property), &minimized.tried);
-        tracing::info!(property, %stats, "minimized a finding");
-        let runs = counted(stats.total() as u64, "run", "runs");
-        self.campaign.note(&format!(
-            "the failure of `{property}` {claim} ({runs} tried)"
-        ));
-        Some(minimized)
+        Some((from, FailureTiming { at_ns, tail_ns }, burst))
     }
 
     fn note_skipped(&self, reason: &str) {
@@ -212,16 +234,20 @@ impl FindingMinimizer<'_> {
         if dense.is_some() {
             local.share_beginnings();
         }
+        let suspected = self.finding.suspects.as_ref().map(|it| it.span_ns.clone());
         let mut tester =
             BudgetedTester::new(self, Dispatcher::new(sweep.site.fleet(), spec, &mut local));
         let mut test =
             |batch: &[Reproducer]| tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome);
         let mut minimized = match tail_ns {
-            None if plan.has_checks() && from.faults.is_some() => minimize_frugally(
-                from,
-                plan.run.duration_ns - plan.faults.quiet_from_ns,
-                &mut test,
-            )?,
+            None if (plan.has_checks() || suspected.is_some()) && from.faults.is_some() => {
+                minimize_frugally(
+                    from,
+                    plan.run.duration_ns - plan.faults.quiet_from_ns,
+                    suspected,
+                    &mut test,
+                )?
+            }
             _ => minimize_timeline(from, tail_ns.is_some(), dense.as_ref(), &mut test)?,
         };
         if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
@@ -270,11 +296,12 @@ impl FindingMinimizer<'_> {
     fn remove_nodes(&self, minimized: &mut Minimized) {
         // The user's tests are written for the whole stack.
         let sweep = self.finding.sweep;
-        if !sweep.bundler.images.can_remove_nodes() || sweep.selected.plan().has_checks() {
+        let plan = sweep.selected.plan();
+        if !sweep.bundler.images.can_remove_nodes() || plan.has_checks() || plan.is_tested_stack() {
             return;
         }
         let is_cancelled = || self.must_stop();
-        let (plan, mut groups) = (sweep.selected.plan(), BTreeMap::<usize, Vec<String>>::new());
+        let mut groups = BTreeMap::<usize, Vec<String>>::new();
         for (node, group) in plan.nodes.iter().zip(plan.replica_groups()) {
             groups.entry(group).or_default().push(node.name.clone());
         }
@@ -373,6 +400,8 @@ struct BudgetedTester<'a> {
     spent: u64,
     /// The number of candidates submitted so far.
     runs: usize,
+    /// The fewest faults with which a candidate has shown the failure.
+    fewest_faults: Option<usize>,
 }
 
 impl<'a> BudgetedTester<'a> {
@@ -383,6 +412,7 @@ impl<'a> BudgetedTester<'a> {
             budget: 0,
             spent: 0,
             runs: 0,
+            fewest_faults: None,
         };
         let property = &minimizer.finding.property;
         tester.emit(SearchEvent::MinimizeStarted { property });
@@ -391,6 +421,17 @@ impl<'a> BudgetedTester<'a> {
 
     fn emit(&self, event: SearchEvent<'_>) {
         self.minimizer.campaign.emit(CampaignEvent::Search(event));
+    }
+
+    fn show_progress(&mut self, failing: Option<&Reproducer>) {
+        let faults = failing.and_then(|it| it.faults.as_ref()).map(Vec::len);
+        self.fewest_faults = self.fewest_faults.into_iter().chain(faults).min();
+        if let Some(fewest) = self.fewest_faults {
+            let faults = counted(fewest as u64, "fault", "faults");
+            self.minimizer
+                .campaign
+                .set_step_status(&format!("down to {faults}"));
+        }
     }
 
     /// Finds the first candidate that reproduces the failure, unless the budgets of stages 1 to `stage` are
@@ -440,6 +481,7 @@ impl<'a> BudgetedTester<'a> {
         }
         self.spent += result.instructions;
         self.runs += batch.len();
+        self.show_progress(result.found.map(|index| &batch[index]));
         Ok((
             result.found.map_or(BatchOutcome::None, BatchOutcome::Shows),
             result.in_doubt,

@@ -16,6 +16,8 @@ pub(super) struct SearchBudget {
     with_findings: Deadline,
     /// The search gets this much, whatever its reports cost.
     least: Deadline,
+    /// The wall and CPU time that the first finding gets for minimizing, even if it comes too late for that.
+    first_share: (Option<Duration>, Option<Duration>),
     must_minimize: AtomicBool,
     /// The time that the first branch took, which stands for that of a run.
     run_cost: OnceLock<Duration>,
@@ -27,6 +29,7 @@ impl SearchBudget {
             all,
             with_findings: all.share(SEARCH_QUARTERS, 4),
             least: all.share(1, 2),
+            first_share: all.share(4 - SEARCH_QUARTERS, 4).left(),
             must_minimize: AtomicBool::new(false),
             run_cost: OnceLock::new(),
         }
@@ -68,6 +71,13 @@ impl SearchBudget {
             .sooner(self.report_cost().saturating_mul(findings))
             .share(1, findings)
     }
+
+    /// Like [`Self::for_minimizing`], for the first finding of the search.
+    pub fn for_first_finding(&self, findings: u32) -> Deadline {
+        let (wall, cpu) = self.first_share;
+        self.for_minimizing(findings)
+            .or_later(Deadline::after(wall, cpu))
+    }
 }
 
 #[cfg(test)]
@@ -84,6 +94,7 @@ mod tests {
         let budget = with_runs_of(hour / 6);
         assert!(!budget.for_minimizing(2).has_passed() && budget.for_minimizing(3).has_passed());
         let budget = with_runs_of(hour);
+        assert!(budget.for_minimizing(1).has_passed() && !budget.for_first_finding(1).has_passed());
         assert!(!budget.is_up());
         let late = SearchBudget {
             least: Deadline::after(Some(Duration::ZERO), None),

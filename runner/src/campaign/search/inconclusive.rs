@@ -66,7 +66,7 @@ fn reproducer_text(sweep: &Sweep<'_>, branch: &Witness, reason: &str) -> String 
 
 /// Says how much of the search repeated failures cut off. If they are suppressed and ended most branches,
 /// the search has not tested the rest of the run, and does not pass.
-pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
+pub(super) fn add_hidden_time(search: &Search, sweep: &Sweep<'_>, report: &mut RunReport) {
     let (branches, hidden_ns) = search.hidden_by_failures();
     let is_failure = report.totals.failed > 0;
     if search.has_merged_failures() && !is_failure {
@@ -74,6 +74,10 @@ pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
             report,
             "failures had too many signatures to compare them all",
         );
+    }
+    // A check comes last, so its failure hides nothing but the time that it was allowed to take.
+    if is_failure && sweep.selected.plan().has_checks() {
+        return;
     }
     // An exhaustive search has other branches for the rest of a run.
     if branches <= u64::from(is_failure) || search.exhaustive_summary().is_some() {

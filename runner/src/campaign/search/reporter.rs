@@ -7,10 +7,11 @@ use super::budget::SearchBudget;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::known::violations;
-use crate::campaign::minimize::minimize_finding;
+use crate::campaign::minimize::{minimize_finding, report_single_fault};
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
+use crate::explore::minimize::Minimized;
 use crate::explore::search::{Search, Witness};
 use crate::outcome::TriggeringCall;
 use crate::outcome::model::RunReport;
@@ -187,35 +188,34 @@ impl<'a> FindingReporter<'a> {
             let waiting = failures[index + 1..]
                 .iter()
                 .filter(|later| !later.is_spare && self.is_pending(later));
+            let left = waiting.count() as u32 + 1;
+            let deadline = match reports.is_empty() {
+                true => budget.for_first_finding(left),
+                false => budget.for_minimizing(left),
+            };
             let finding = FindingCandidate {
-                deadline: budget.for_minimizing(waiting.count() as u32 + 1),
+                deadline,
                 ..self.finding(failure)
             };
             // Only `merge` knows which of the shards' findings remain.
-            let minimized = match explore.minimize && self.sweep.site.shard().is_none() {
+            let minimizes = explore.minimize && self.sweep.site.shard().is_none();
+            let is_first = !self
+                .reported
+                .iter()
+                .any(|cause| cause.property == failure.property);
+            if minimizes
+                && is_first
+                && let Some(report) = report_single_fault(&finding, self.dirs)?
+            {
+                self.count += 1;
+                self.add(reports.push_mut(report));
+                continue;
+            }
+            let minimized = match minimizes {
                 true => minimize_finding(&finding, self.dirs)?,
                 false => None,
             };
-            let is_complete = minimized
-                .as_ref()
-                .is_some_and(|minimized| minimized.complete);
-            let signature = finding.signature_after(minimized.as_ref());
-            let is_repeat = self.reported.iter().any(|cause| {
-                let is_same = cause.is_same(failure.property, &signature);
-                // Without a complete result, nothing shows that a spare timeline has another cause.
-                let is_related = cause.property == failure.property
-                    && cause.signature.symptom == signature.symptom;
-                match is_complete {
-                    true => {
-                        is_same
-                            && (failure.is_spare
-                                || signature.site.is_none()
-                                || cause.signature.site.is_some())
-                    }
-                    false => is_related && failure.is_spare,
-                }
-            });
-            if !is_repeat {
+            if !self.is_repeat(failure, &finding, minimized.as_ref()) {
                 self.count += 1;
                 self.add(reports.push_mut(finding.report(self.dirs, minimized.as_ref())?));
             }
@@ -226,6 +226,32 @@ impl<'a> FindingReporter<'a> {
             .truncate(reports.len())
             .classify(ErrorClass::Host)?;
         Ok(reports)
+    }
+
+    /// Whether an earlier finding has the same cause, as far as minimizing has shown.
+    fn is_repeat(
+        &self,
+        failure: &FailureCandidate<'_>,
+        finding: &FindingCandidate<'_>,
+        minimized: Option<&Minimized>,
+    ) -> bool {
+        let is_complete = minimized.is_some_and(|minimized| minimized.complete);
+        let signature = finding.signature_after(minimized);
+        self.reported.iter().any(|cause| {
+            let is_same = cause.is_same(failure.property, &signature);
+            // Without a complete result, nothing shows that a spare timeline has another cause.
+            let is_related =
+                cause.property == failure.property && cause.signature.symptom == signature.symptom;
+            match is_complete {
+                true => {
+                    is_same
+                        && (failure.is_spare
+                            || signature.site.is_none()
+                            || cause.signature.site.is_some())
+                }
+                false => is_related && failure.is_spare,
+            }
+        })
     }
 
     fn is_pending(&self, failure: &FailureCandidate<'_>) -> bool {
@@ -284,6 +310,7 @@ impl<'a> FindingReporter<'a> {
             continued: failure.continued,
             forks: witness.forks.clone(),
             redraws: witness.redraws.clone(),
+            suspects: failure.suspects.cloned(),
             provenance,
             timelines: failure.branches,
             from_search: true,

@@ -153,7 +153,7 @@ impl<'a> SearchSession<'a> {
             .known
             .is_some_and(|known| known.suppressing_store().is_some());
         Search::with_portfolio(
-            settings(plan, explore, strategies, root),
+            settings(plan, explore, strategies, root, sweep.seeds[0]),
             Portfolio::new(plan, explore, &sweep.seeds, expects_failures),
             islands,
             tape.without_boot_seed(),
@@ -238,6 +238,12 @@ impl<'a> SearchSession<'a> {
     ) -> Result<String, CampaignError> {
         let (sweep, campaign, explore) = (self.sweep, self.sweep.campaign, self.explore);
         let emit = |event: SearchEvent<'_>| campaign.emit(CampaignEvent::Search(event));
+        let (wall, cpu) = sweep.deadline.left();
+        let limit = Duration::from_nanos(explore.wall_limit_ns);
+        let limits = [wall, cpu.map(|cpu| cpu / sweep.local_jobs().max(1) as u32)];
+        emit(SearchEvent::TimeLimit {
+            left: limits.into_iter().flatten().fold(limit, Duration::min),
+        });
         emit(SearchEvent::Started {
             plan: &self.sweep.selected.compiled.plan,
             max_rounds: explore.rounds,
@@ -271,7 +277,12 @@ impl<'a> SearchSession<'a> {
         }
         self.cache_start();
         // Write new findings now if the final report is far off (minimizing) or will never come (an error).
-        if stopped.is_err() || explore.minimize && !campaign.is_cancelled() {
+        // With suspects, the final report costs less than a run of the whole timeline.
+        let has_suspects = search
+            .failure_candidates()
+            .iter()
+            .all(|it| it.suspects.is_some());
+        if stopped.is_err() || explore.minimize && !campaign.is_cancelled() && !has_suspects {
             reporter.report_new(search);
         }
         let reason = stopped?;
@@ -320,6 +331,7 @@ fn settings(
     explore: &ExploreSpec,
     strategies: Vec<Strategy>,
     root: &RootState,
+    run_seed: u64,
 ) -> SearchSettings {
     SearchSettings {
         branches: explore.branches,
@@ -331,20 +343,27 @@ fn settings(
             true => root.end_ns,
             false => root.ready_ns.saturating_add(plan.faults.quiet_from_ns),
         },
-        seed: search_seed(plan, explore),
+        seed: search_seed(plan, explore, run_seed),
         arms: strategies,
         goals: explore.goals.clone(),
     }
 }
 
-/// Each combination of settings gets a seed of its own. Otherwise they would repeat each other's branches.
-fn search_seed(plan: &Plan, explore: &ExploreSpec) -> u64 {
+/// Each combination of settings gets a seed of its own. Otherwise they would repeat each other's branches. So
+/// would the searches from two seeds that share their start-up.
+fn search_seed(plan: &Plan, explore: &ExploreSpec, run_seed: u64) -> u64 {
+    let offset = match plan.ready.seed {
+        Some(_) => run_seed
+            .wrapping_sub(plan.run.seed_first)
+            .wrapping_mul(1_000_003),
+        None => 0,
+    };
     let values = plan
         .settings
         .drawn
         .values()
         .flat_map(|value| value.bytes().chain([0]));
-    values.fold(explore.seed, |seed, byte| {
+    values.fold(explore.seed.wrapping_add(offset), |seed, byte| {
         seed.wrapping_mul(257).wrapping_add(byte.into())
     })
 }
@@ -386,8 +405,10 @@ fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Opt
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());
     }
-    // One round often breaks several tests, and a second search would cost far more than its rest.
-    let may_stop = search.is_between_rounds() || !sweep.selected.plan().has_checks();
+    // One round often breaks several tests, and a second search would cost far more than its rest. A stack
+    // has as many faults in one timeline.
+    let plan = sweep.selected.plan();
+    let may_stop = search.is_between_rounds() || !plan.has_checks() || plan.is_tested_stack();
     if may_stop && explore.stop_after > 0 && new_failures(search, sweep) >= explore.stop_after {
         return Some(super::STOP_AFTER_REACHED.to_owned());
     }

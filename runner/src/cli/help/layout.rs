@@ -25,7 +25,7 @@ pub(super) const SHORT_GROUPS: &[(&str, &[&str])] = &[
 pub(super) const SHORT_OPTIONS: &[(&str, &str)] = &[
     (
         "run",
-        "seed seeds out fail-fast canaries record load check filterset junit jobs",
+        "seed seeds for out fail-fast record load check filterset junit jobs",
     ),
     (
         "explore",
@@ -176,7 +176,8 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "seed seeds out fail-fast canaries record snapshot dashboard findings discard-findings",
+                "seed seeds for cpu out fail-fast canaries record snapshot dashboard findings \
+                 discard-findings",
             ),
             SUITE,
             SELECTION,
@@ -416,6 +417,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[(MAIN, "model level total allow allow-vacuous name json")],
         "no-build",
     ),
+    ("new", &[(MAIN, "language")], "no-build"),
     ("doctor", &[(MAIN, "full kernel json")], "no-build"),
     ("schema", &[(MAIN, "write")], "no-build"),
     ("sdk", &[(MAIN, "adapter")], "no-build"),

@@ -111,6 +111,9 @@ impl CrashStory {
             .get(self.hit)
             .filter(|hit| hit.action != FileAction::Idle);
         let when = |word| match hit {
+            Some(hit) if matches!(hit.action, FileAction::Tell(_)) => {
+                format!("{word} the program {}{caller}", self.describe(hit))
+            }
             Some(hit) => format!("{word} {}{caller}", self.describe(hit)),
             None => "after these operations".to_owned(),
         };

@@ -12,7 +12,7 @@ use syscalls::Sysno;
 
 use super::guest_calls::call_number;
 use super::strace::written_data;
-use super::{DebugError, DebugSession};
+use super::{DebugError, DebugSession, StackFrame};
 use crate::outcome::event::RunEventKind;
 use crate::outcome::init_event::InitEvent;
 
@@ -129,6 +129,32 @@ impl DebugSession<'_> {
         }
         self.focus_on(index, found.map(|transition| transition.vcpu));
         Ok(found.is_some())
+    }
+
+    /// The backtrace of the call at which a trap has stopped `node`, for a fault that begins at `at_ns`.
+    pub(crate) fn stack_at_trap(
+        &mut self,
+        node: &str,
+        at_ns: u64,
+    ) -> Result<Vec<StackFrame>, DebugError> {
+        let (index, since) = (self.node(node)?, at_ns.saturating_sub(LOOK_BACK_NS));
+        self.timeline.go_to(at_ns.saturating_sub(1))?;
+        let mut found = self.timeline.find_transition(index, since, |_| true)?;
+        if let Some(ThreadTransition {
+            thread,
+            is_call: false,
+            ..
+        }) = found
+        {
+            found = self.timeline.find_transition(index, since, move |it| {
+                it.is_call && it.identity.thread == thread
+            })?;
+        }
+        let Some(call) = found else {
+            return Ok(Vec::new());
+        };
+        self.seek_last_user_instruction(index, call)?;
+        self.focus_on(index, Some(call.vcpu)).stack(node, None)
     }
 
     fn focus_on(&mut self, node: usize, vcpu: Option<usize>) -> &mut Self {

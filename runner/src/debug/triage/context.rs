@@ -278,9 +278,15 @@ fn client_step(spec: &WorkloadSpec) -> TriageStep {
         WorkloadGenerator::Lock => "acquire and release numbered locks",
     };
     let connections = counted(spec.concurrency, "connection", "connections");
+    let values = match spec.generator {
+        WorkloadGenerator::Counter
+        | WorkloadGenerator::Bank
+        | WorkloadGenerator::UniqueIds
+        | WorkloadGenerator::Lock => "",
+        _ => ", and no value is written twice",
+    };
     let text = format!(
-        "Over {connections} of the {} client, {operations}. A key is such a number, and no value is \
-         written twice.",
+        "Over {connections} of the {} client, {operations}. A key is such a number{values}.",
         spec.client.name()
     );
     let requests = spec

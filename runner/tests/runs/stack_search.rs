@@ -1,0 +1,100 @@
+//! The search of a stack: faults between its services, and the short way to a minimized finding.
+
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::runs::stacks::{run, stack, write};
+
+const COMPOSE: &str = r#"
+x-service: &service
+  image: localhost/chaosrun-probe:1
+  command: httpd -f -p 8080 -h /www
+  restart: always
+  volumes: ["./www:/www:ro"]
+  healthcheck: { test: "nc -z 127.0.0.1 8080" }
+services:
+  orders: *service
+  payments: *service
+  tests:
+    image: localhost/chaosrun-probe:1
+    profiles: [test]
+    volumes: ["./tests:/tests:ro"]
+"#;
+
+const CHECK: &str = r#"
+wget -q -O /tmp/paid http://payments:8080/cgi-bin/list
+for order in $(wget -q -O - http://orders:8080/cgi-bin/list); do
+    grep -q $order /tmp/paid || { echo "error: $order is unpaid"; exit 1; }
+done
+"#;
+
+const STORE: &str = "echo $QUERY_STRING >>/tmp/rows";
+const CHARGE: &str =
+    "timeout 1 wget -q -O /dev/null http://payments:8080/cgi-bin/pay?$QUERY_STRING || exit";
+const LOAD: &str = "--load=tests: sleep 0.2; timeout 2 wget -q -O - http://orders:8080/cgi-bin/order?o$RANDOM$RANDOM";
+
+/// A shop that takes these steps for each order.
+fn shop(steps: [&str; 2]) -> Project {
+    let project = stack(
+        r#"faults { random rate="1/3s" from="process-kill" target="role:service"; quiet "2s" }
+           run duration="6s"; explore rounds=1 branches=2"#,
+    );
+    write(&project, "compose.yaml", 0o644, COMPOSE);
+    write(&project, "tests/check.sh", 0o644, CHECK);
+    let script = |name, body: &str| {
+        write(
+            &project,
+            &format!("www/cgi-bin/{name}"),
+            0o755,
+            format!("#!/bin/sh\n{body}\n"),
+        );
+    };
+    script("order", &format!("{}\necho; echo ok", steps.join("\n")));
+    script("pay", &format!("{STORE}; echo; echo ok"));
+    script("list", "echo; cat /tmp/rows");
+    project
+}
+
+#[test]
+#[ignore = "merge: searches three containers"]
+fn a_dual_write_is_reduced_to_one_fault_without_a_replay() {
+    let result = run(
+        &shop([STORE, CHARGE]),
+        &[LOAD, "--check=tests: sh /tests/check.sh"],
+    );
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("the tests have passed without faults")
+        .prints("whole search: 1 branch");
+    let finding = &result.report()["findings"][0];
+    assert!(
+        finding["summary"].as_str().unwrap().ends_with("is unpaid"),
+        "{finding}"
+    );
+    assert_eq!(finding["faults"]["steps"].as_array().unwrap().len(), 1);
+    assert!(
+        finding["faults"]["minimal"] == true
+            && finding["faults"]["original_count"].as_u64() > Some(4)
+    );
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_same_shop_passes_if_it_charges_first() {
+    run(
+        &shop([CHARGE, STORE]),
+        &[LOAD, "--check=tests: sh /tests/check.sh"],
+    )
+    .exits(PASSED);
+}
+
+#[test]
+#[ignore = "merge: boots three containers"]
+fn a_misspelled_script_is_named_after_one_short_run() {
+    let result = run(
+        &shop([STORE, CHARGE]),
+        &[LOAD, "--check=tests: sh /tests/chekc.sh"],
+    );
+    result
+        .exits(INCONCLUSIVE)
+        .prints("`/tests/chekc.sh` is neither in the image nor in a bind mount");
+    assert!(result.report()["run"]["virtual_time_ns"].as_u64() < Some(14_000_000_000));
+}
