@@ -132,8 +132,14 @@ impl InjectedFault {
         } else {
             "was"
         };
-        let receivers =
-            text("to").map(|to| format!(" to {}", listed(&Vec::from_iter(to.split(',')))));
+        let receivers = text("to").map(|to| {
+            // A fault may list its only sender among the receivers, where it has no effect.
+            let mut names = Vec::from_iter(to.split(','));
+            if names.len() > 1 {
+                names.retain(|name| self.affected_nodes != [*name]);
+            }
+            format!(" to {}", listed(&names))
+        });
         let packets = format!("packets from {nodes}{}", receivers.unwrap_or_default());
         match &*self.name {
             "partition" => self.partition().unwrap_or(format!("{nodes} {was} cut off")),
@@ -311,7 +317,7 @@ mod tests {
             "nothing from a and b reached c"
         );
         let slow = InjectedFault::new("latency", "network", &["a"])
-            .with("to", "b,c")
+            .with("to", "a,b,c")
             .with("by", "2000us..2ms");
         assert_eq!(
             slow.in_words(None),
