@@ -67,13 +67,15 @@ pub enum SearchEvent<'a> {
     /// How far the step has come that [`Self::Waiting`] or [`Self::MinimizeStarted`] has begun.
     #[non_exhaustive]
     StepStatus {
-        /// Words for the user, such as `down to 3 faults `.
+        /// Words for the user, such as `down to 3 faults`.
         text: &'a str,
     },
     /// Precedes [`Self::Started`].
     #[non_exhaustive]
     TimeLimit {
-        /// About how long the search may take from now on, if nothing else ends it.
+        /// The wall time that the search may take from now on.
         left: std::time::Duration,
+        /// The same for the CPU time of this process, if that has a budget.
+        cpu_left: Option<std::time::Duration>,
     },
 }

@@ -11,6 +11,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use super::progress::{now, say, show};
 use super::site_progress::{SiteProgress, rough_time, time_at_pace};
 use crate::campaign::SearchEvent;
+use crate::campaign::clock::cpu_time;
 use crate::explore::search::Search;
 use crate::outcome::text::{path_argument, shell_line, short_line};
 use crate::outcome::time::{counted, thousands};
@@ -22,7 +23,13 @@ pub(super) struct SearchDisplay {
     search: Mutex<Option<SearchProgress>>,
     /// The steps in progress that have no display of their own, from the outermost.
     steps: Mutex<Vec<StepDisplay>>,
-    time_limit: Mutex<Duration>,
+    time_limit: Mutex<TimeLimits>,
+}
+
+#[derive(Default, Clone, Copy)]
+struct TimeLimits {
+    wall: Duration,
+    cpu: Option<Duration>,
 }
 
 impl SearchDisplay {
@@ -38,7 +45,12 @@ impl SearchDisplay {
             SearchEvent::Waiting { what: None } | SearchEvent::MinimizeFinished => {
                 drop(steps.pop())
             }
-            SearchEvent::TimeLimit { left } => *time_limit = left,
+            SearchEvent::TimeLimit { left, cpu_left } => {
+                *time_limit = TimeLimits {
+                    wall: left,
+                    cpu: cpu_left,
+                }
+            }
             SearchEvent::Started {
                 plan,
                 max_rounds,
@@ -139,7 +151,8 @@ struct SearchProgress {
     name: String,
     display: Option<StepDisplay>,
     started: Instant,
-    time_limit: Duration,
+    cpu_at_start: Duration,
+    time_limit: TimeLimits,
     /// The number of branches after which the search ends, if it has one.
     max_branches: Option<u64>,
     /// Whether it ends once it has tried every fault.
@@ -150,7 +163,7 @@ struct SearchProgress {
 }
 
 impl SearchProgress {
-    fn new(plan: &Plan, max_rounds: u64, time_limit: Duration, search: &Search) -> Self {
+    fn new(plan: &Plan, max_rounds: u64, time_limit: TimeLimits, search: &Search) -> Self {
         let name = match plan.variant.as_str() {
             "" => short_line(&plan.name),
             variant => short_line(&format!("{}[{variant}]", plan.name)),
@@ -173,6 +186,7 @@ impl SearchProgress {
                 ProgressBar::new(max_branches.unwrap_or(0))
             })),
             started: now(),
+            cpu_at_start: cpu_time(),
             time_limit,
             max_branches,
             is_exhaustive,
@@ -200,7 +214,11 @@ impl SearchProgress {
             .unwrap_or_default();
         let mut text = format!("timeline {running}{of_all}");
         if let Some(left) = self.time_left(search) {
-            text += &format!(", ends in about {}", rough_time(left));
+            // The text stays until the next timeline ends, beside a clock that goes on. So it has the total.
+            text += &format!(
+                ", ends after about {}",
+                rough_time(self.started.elapsed().saturating_add(left))
+            );
         }
         if search.branches > self.resumed_branches {
             text += &format!("; {}", self.status(search));
@@ -222,7 +240,21 @@ impl SearchProgress {
             }
             None => Duration::MAX,
         };
-        Some(by_pace.min(self.time_limit.saturating_sub(elapsed)))
+        // How fast a budget of CPU time is spent depends on the workers and on the host's load.
+        let by_cpu = match self.time_limit.cpu {
+            Some(_) if done == 0 => return None,
+            Some(budget) => {
+                let used = cpu_time().saturating_sub(self.cpu_at_start);
+                let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+                time_at_pace(elapsed, millis(used), millis(budget.saturating_sub(used)))?
+            }
+            None => Duration::MAX,
+        };
+        Some(
+            by_pace
+                .min(by_cpu)
+                .min(self.time_limit.wall.saturating_sub(elapsed)),
+        )
     }
 
     fn finish(mut self, search: &Search, reason: &str) {

@@ -240,9 +240,9 @@ impl<'a> SearchSession<'a> {
         let emit = |event: SearchEvent<'_>| campaign.emit(CampaignEvent::Search(event));
         let (wall, cpu) = sweep.deadline.left();
         let limit = Duration::from_nanos(explore.wall_limit_ns);
-        let limits = [wall, cpu.map(|cpu| cpu / sweep.local_jobs().max(1) as u32)];
         emit(SearchEvent::TimeLimit {
-            left: limits.into_iter().flatten().fold(limit, Duration::min),
+            left: wall.map_or(limit, |wall| wall.min(limit)),
+            cpu_left: cpu,
         });
         emit(SearchEvent::Started {
             plan: &self.sweep.selected.compiled.plan,
