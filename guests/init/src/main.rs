@@ -89,6 +89,7 @@ fn boot() -> ! {
         setup = setup::take(&mut config);
         name
     });
+    let has_all_files = root::is_initrd_complete();
     let overlay = root::take_overlay_disk(&mut config.mounts);
     let layers = root::RootLayers {
         disk: config.root.as_deref(),
@@ -106,7 +107,13 @@ fn boot() -> ! {
     let expected = !config.workloads.is_empty();
     let is_mounted = has_root && disks::mount_all(&config, &setup);
     let writable = is_mounted.then(|| disks::writable_paths(&config.mounts, overlay.is_some()));
-    let workloads = if is_mounted {
+    let workloads = if !has_all_files {
+        let advice = "raise its `memory`, or give its guest `root \"disk\"`";
+        report::error(format!(
+            "no program is started, because the node's files do not fit in memory; {advice}"
+        ));
+        Vec::new()
+    } else if is_mounted {
         config.workloads
     } else {
         // A program that finds its data missing would recreate it, and hide the cause.

@@ -149,3 +149,10 @@ impl RootLayers<'_> {
         sys::mount("overlay", root, &layers)
     }
 }
+
+/// Whether the kernel has unpacked the whole initrd. It boots on if the root tmpfs fills up.
+pub fn is_initrd_complete() -> bool {
+    let space = sys::space("/");
+    // A ramfs has no limit, and reports no blocks.
+    !space.is_ok_and(|space| space.blocks > 0 && space.free_blocks == 0)
+}

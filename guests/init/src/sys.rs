@@ -114,6 +114,8 @@ pub fn sync() {
 pub struct FilesystemSpace {
     /// The total number of blocks.
     pub blocks: u64,
+    /// The number of free blocks.
+    pub free_blocks: u64,
     /// The number of free inodes.
     pub free_inodes: u64,
 }
@@ -129,6 +131,7 @@ pub fn space(path: &str) -> io::Result<FilesystemSpace> {
     };
     Ok(FilesystemSpace {
         blocks: space.f_blocks,
+        free_blocks: space.f_bfree,
         free_inodes: space.f_ffree,
     })
 }

@@ -90,6 +90,10 @@ impl WorkloadConfig {
         self.options.get(name).map_or("", String::as_str)
     }
 
+    pub fn uses_tls(&self) -> bool {
+        self.option("tls") == "true"
+    }
+
     pub fn timeout(&self) -> Duration {
         Duration::from_nanos(self.timeout_ns)
     }

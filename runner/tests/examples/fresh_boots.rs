@@ -47,7 +47,7 @@ macro_rules! services {
 
 services! {
     etcd, garage, maelstrom, mariadb, mongodb, nats, postgresql, postgresql_replica, rabbitmq, redis_sentinel,
-    sqlite, web, zookeeper
+    sqlite, tansu, valkey_cluster, web, zookeeper
 }
 
 fn service(test: &str) -> PathBuf {

@@ -47,6 +47,31 @@ fn added_files_in_tmp_and_run_are_visible_and_only_a_root_disk_keeps_tmp() {
 }
 
 #[test]
+fn a_tree_that_would_fill_the_memory_goes_to_a_disk_or_starts_no_program() {
+    let run_with = |root: &str| {
+        let project = Project::new(&format!(
+            r#"scenario "test" schema=1 {{
+                guest "g" {{
+                    packages "perl"
+                    root "{root}"
+                    command "perl" "-e" "$| = 1; print 'seen ', -s '/etc/hosts' > 0, qq(\\n); sleep 9"
+                }}
+                node "a" {{ guest "g"; memory "256MiB" }}
+                ready console="seen"
+                run duration="100ms"
+            }}"#
+        ));
+        let result = project.run(&[]);
+        (project, result)
+    };
+    let (_project, result) = run_with("auto");
+    assert_eq!(seen(result.exits(PASSED), "a"), ["1"]);
+    let (_project, result) = run_with("memory");
+    result.prints("the node's files do not fit in memory");
+    assert_eq!(seen(&result, "a"), [""; 0]);
+}
+
+#[test]
 fn multicast_and_broadcast_reach_peers_and_other_networks_stay_unreachable() {
     let guest = r#"command "sh" "-c" "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_broadcasts; \
             chaosrun-guest ready; sleep 0.5; \

@@ -122,7 +122,7 @@ rules! {
         /// The CPUID of KVM guests hides XSAVEC, which some hosts lack, and XSAVEOPT, whose writes depend on
         /// the host's interrupts.
         HiddenXsaveVariants,
-        /// There are [`load` and `check`](FROM-COMPOSE.md#loads-and-checks).
+        /// There are [`load` and `check`](LOADS-AND-CHECKS.md).
         LoadsAndChecks,
         /// A Compose service can have replicas.
         ServiceReplicas,
@@ -194,6 +194,10 @@ rules! {
         ClientSites,
         /// The default search of a Compose stack has twelve timelines instead of 24.
         LongStackTimelines,
+        /// There is a `kafka` client, clients can use TLS, and `redis` follows the redirects of a cluster.
+        KafkaAndTls,
+        /// `root "auto"` also uses a disk for a smaller tree that would not fit in the node's memory.
+        FittingTrees,
     }
 }
 
@@ -256,6 +260,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
          change the addresses of nodes.",
     ),
     (4, "Health checks that take long run less often."),
+    (
+        4,
+        "init starts no program if the initrd did not fit in memory.",
+    ),
     (
         4,
         "A workload names the server that answers each operation, and its values start at 100,001.",

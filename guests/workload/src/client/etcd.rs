@@ -75,7 +75,7 @@ impl DatabaseClient for EtcdClient {
             target.config.option("password"),
         );
         let options = (!user.is_empty()).then(|| ConnectOptions::new().with_user(user, password));
-        let mut client = Client::connect([target.server().authority()], options).await?;
+        let mut client = Client::connect([target.address().await?], options).await?;
         let prefix = target.config.namespace();
         // The library connects lazily, which would make writes to a dead server indefinite.
         client

@@ -41,10 +41,16 @@ pub fn new_client(on_redirect: impl Fn(&str) + Send + Sync + 'static) -> ClientR
         }
         _ => attempt.stop(),
     });
-    Ok(Client::builder()
+    let builder = Client::builder()
         .redirect(redirects)
-        .retry(reqwest::retry::never())
-        .build()?)
+        .retry(reqwest::retry::never());
+    #[cfg(feature = "tls")]
+    let builder = match super::tls::client_config() {
+        Some(config) => builder.tls_backend_preconfigured(config),
+        // The default would look for the system's certificates, and the node has none.
+        None => builder.tls_certs_only([]),
+    };
+    Ok(builder.build()?)
 }
 
 pub async fn send(request: RequestBuilder) -> ClientResult<HttpReply> {
@@ -151,11 +157,7 @@ impl TemplateClient {
         template: &RequestTemplate,
         fill: impl Fn(&str) -> String,
     ) -> ClientResult<HttpReply> {
-        let url = format!(
-            "http://{}{}",
-            self.target.server().authority(),
-            fill(&template.path)
-        );
+        let url = self.target.url() + &fill(&template.path);
         let mut request = self.client.request(template.method.parse()?, url);
         for (name, value) in &template.headers {
             request = request.header(name, fill(value));

@@ -6,6 +6,8 @@ mod adapter;
 mod etcd;
 #[cfg(feature = "http")]
 mod http;
+#[cfg(feature = "kafka")]
+mod kafka;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "mysql")]
@@ -20,6 +22,8 @@ mod redis;
 mod s3;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod sql;
+#[cfg(feature = "tls")]
+mod tls;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
@@ -101,6 +105,21 @@ impl ConnectTarget {
         })
     }
 
+    /// The address for one connection to the server; see [`plain_address`].
+    async fn address(&self) -> ClientResult<String> {
+        plain_address(self.config, &self.server().authority()).await
+    }
+
+    /// The server's URL, without a path.
+    fn url(&self) -> String {
+        let scheme = if self.config.uses_tls() {
+            "https"
+        } else {
+            "http"
+        };
+        format!("{scheme}://{}", self.server().authority())
+    }
+
     fn is_final(&self) -> bool {
         self.purpose == ConnectPurpose::FinalRead
     }
@@ -123,6 +142,25 @@ impl ConnectTarget {
             false => Err(ClientError::aborted(REPLICA)),
         }
     }
+}
+
+/// The address at which one plain connection reaches `authority`. With TLS, that is a local tunnel.
+#[cfg_attr(
+    not(feature = "tls"),
+    allow(unused_variables, reason = "only TLS depends on the configuration")
+)]
+async fn plain_address(config: &WorkloadConfig, authority: &str) -> ClientResult<String> {
+    #[cfg(feature = "tls")]
+    if config.uses_tls() {
+        let socket = tokio::net::TcpStream::connect(authority).await?;
+        let protocols: &[&str] = if config.client == "etcd" {
+            &["h2"]
+        } else {
+            &[]
+        };
+        return Ok(tls::tunnel(socket, authority, protocols).await?.to_string());
+    }
+    Ok(authority.to_owned())
 }
 
 /// Why an operation did not succeed. `?` makes any error `Unknown`, which is always safe.
@@ -299,6 +337,12 @@ pub trait DatabaseClient: Sized {
 
 /// Runs the workload with the client that it names.
 pub async fn run(config: &'static WorkloadConfig, signals: &SignalSocket) -> io::Result<()> {
+    if config.uses_tls() {
+        #[cfg(feature = "tls")]
+        tls::configure(config.option("identity"))?;
+        #[cfg(not(feature = "tls"))]
+        return Err(io::Error::other("this build lacks the cargo feature `tls`"));
+    }
     match config.client.as_str() {
         #[cfg(feature = "adapter")]
         "adapter" => driver::run::<adapter::AdapterClient>(config, signals).await,
@@ -306,6 +350,8 @@ pub async fn run(config: &'static WorkloadConfig, signals: &SignalSocket) -> io:
         "etcd" => driver::run::<etcd::EtcdClient>(config, signals).await,
         #[cfg(feature = "http")]
         "http" => driver::run::<http::TemplateClient>(config, signals).await,
+        #[cfg(feature = "kafka")]
+        "kafka" => driver::run::<kafka::KafkaClient>(config, signals).await,
         #[cfg(feature = "mongodb")]
         "mongodb" => driver::run::<mongodb::MongoClient>(config, signals).await,
         #[cfg(feature = "mysql")]

@@ -2,9 +2,11 @@
 
 mod maintenance;
 
+use std::path::PathBuf;
+
 use mongodb::bson::{Bson, Document, doc};
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
-use mongodb::options::{ClientOptions, Credential, ReadConcern, WriteConcern};
+use mongodb::options::{ClientOptions, Credential, ReadConcern, TlsOptions, WriteConcern};
 use mongodb::{Client, ClientSession, Collection};
 use serde_json::{Value, json};
 
@@ -194,6 +196,13 @@ impl DatabaseClient for MongoClient {
                 .password(password)
                 .build()
         });
+        if target.config.uses_tls() {
+            let identity = Some(option("identity")).filter(|path| !path.is_empty());
+            let tls = TlsOptions::builder()
+                .allow_invalid_certificates(true)
+                .cert_key_file_path(identity.map(PathBuf::from));
+            options.tls = Some(tls.build().into());
+        }
         let client = Client::with_options(options)?;
         let role = client
             .database("admin")

@@ -18,6 +18,22 @@ const ER_OPTION_PREVENTS_STATEMENT: u16 = 1290;
 
 pub struct MysqlConnection(Conn);
 
+#[cfg(feature = "tls")]
+fn ssl_options(identity: &'static str) -> mysql_async::SslOpts {
+    let options = mysql_async::SslOpts::default()
+        .with_disable_built_in_roots(true)
+        .with_danger_accept_invalid_certs(true)
+        .with_danger_skip_domain_validation(true);
+    if identity.is_empty() {
+        return options;
+    }
+    let path = std::path::Path::new(identity);
+    options.with_client_identity(Some(mysql_async::ClientIdentity::new(
+        path.into(),
+        path.into(),
+    )))
+}
+
 fn classify(error: Error) -> ClientError {
     let Error::Server(reply) = error else {
         return error.into();
@@ -104,6 +120,13 @@ impl SqlConnection for MysqlConnection {
             .prefer_socket(false)
             .user(Some(option("user")))
             .pass(Some(option("password")));
+        #[cfg(feature = "tls")]
+        let options = options.ssl_opts(
+            target
+                .config
+                .uses_tls()
+                .then(|| ssl_options(option("identity"))),
+        );
         let mut connection = Self(Conn::new(options).await?);
         let database = option("database").replace('`', "``");
         if target.purpose == ConnectPurpose::Setup {

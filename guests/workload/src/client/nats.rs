@@ -57,6 +57,10 @@ impl DatabaseClient for JetStreamClient {
         if !user.is_empty() {
             options = options.user_and_password(user.to_owned(), password.to_owned());
         }
+        #[cfg(feature = "tls")]
+        if let Some(config) = super::tls::client_config() {
+            options = options.require_tls(true).tls_client_config(config);
+        }
         let mut context = jetstream::new(options.connect(target.server().authority()).await?);
         context.set_timeout(target.config.timeout());
         Ok(Self {

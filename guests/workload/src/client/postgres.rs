@@ -1,5 +1,6 @@
 //! PostgreSQL.
 
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage};
@@ -11,6 +12,30 @@ pub struct PostgresConnection {
     client: Client,
     /// Dropping it closes the socket, even while a query is pending.
     _io: JoinSet<Result<(), Error>>,
+}
+
+async fn open_socket(target: ConnectTarget) -> ClientResult<TcpStream> {
+    let authority = target.server().authority();
+    let socket = TcpStream::connect(&authority).await?;
+    #[cfg(feature = "tls")]
+    let socket = match target.config.uses_tls() {
+        true => start_tls(socket, &authority).await?,
+        false => socket,
+    };
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+/// Sends an `SSLRequest`, and returns a plain connection to the tunnel.
+#[cfg(feature = "tls")]
+async fn start_tls(mut socket: TcpStream, authority: &str) -> ClientResult<TcpStream> {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+    socket.write_all(&SSL_REQUEST).await?;
+    if socket.read_u8().await? != b'S' {
+        return Err(ClientError::aborted("the server does not offer TLS"));
+    }
+    Ok(TcpStream::connect(super::tls::tunnel(socket, authority, &[]).await?).await?)
 }
 
 fn classify(error: Error) -> ClientError {
@@ -70,14 +95,13 @@ impl SqlConnection for PostgresConnection {
     const PLANS: [&str; 2] = ["SET enable_seqscan = off", "RESET enable_seqscan"];
 
     async fn open(target: ConnectTarget) -> ClientResult<Self> {
-        let (server, option) = (target.server(), |name| target.config.option(name));
+        let option = |name| target.config.option(name);
         let mut config = Config::new();
-        config
-            .host(&server.host)
-            .port(server.port)
-            .dbname(option("database"));
+        config.dbname(option("database"));
         config.user(option("user")).password(option("password"));
-        let (client, connection) = config.connect(NoTls).await?;
+        let (client, connection) = config
+            .connect_raw(open_socket(target).await?, NoTls)
+            .await?;
         let mut io = JoinSet::new();
         io.spawn(connection);
         // Random transactions often deadlock, and by default wait a second. Only a superuser may change that.

@@ -1,5 +1,6 @@
-//! Redis and Valkey, without cluster mode.
+//! Redis and Valkey.
 
+mod cluster;
 mod maintenance;
 
 use redis::aio::MultiplexedConnection;
@@ -10,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::{
     ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, ServerHealth,
-    unsupported,
+    plain_address, unsupported,
 };
-use crate::config::GeneratorKind;
+use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::operation::{Call, MicroOp, WorkloadOp};
 
 const CAS: &str =
@@ -27,16 +28,33 @@ pub struct RedisClient {
     target: ConnectTarget,
     connection: MultiplexedConnection,
     prefix: String,
+    /// `None` unless the server is in cluster mode.
+    routing: Option<cluster::ClusterRouting>,
 }
 
-async fn open(authority: &str) -> ClientResult<MultiplexedConnection> {
-    let client = redis::Client::open(format!("redis://{authority}"))?;
-    let config = AsyncConnectionConfig::new()
+async fn open(config: &WorkloadConfig, authority: &str) -> ClientResult<MultiplexedConnection> {
+    let client = redis::Client::open(format!(
+        "redis://{}",
+        plain_address(config, authority).await?
+    ))?;
+    let timeouts = AsyncConnectionConfig::new()
         .set_response_timeout(None)
         .set_connection_timeout(None);
     Ok(client
-        .get_multiplexed_async_connection_with_config(&config)
+        .get_multiplexed_async_connection_with_config(&timeouts)
         .await?)
+}
+
+async fn log_in(config: &WorkloadConfig, authority: &str) -> ClientResult<MultiplexedConnection> {
+    let mut connection = open(config, authority).await?;
+    let password = config.option("password");
+    if !password.is_empty() {
+        cmd("AUTH")
+            .arg((config.option("user"), password))
+            .exec_async(&mut connection)
+            .await?;
+    }
+    Ok(connection)
 }
 
 fn classify(error: RedisError) -> ClientError {
@@ -45,16 +63,26 @@ fn classify(error: RedisError) -> ClientError {
         Some("READONLY" | "LOADING" | "MASTERDOWN" | "NOREPLICAS" | "EXECABORT") => {
             ClientError::aborted(error)
         }
+        Some("MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN") => ClientError::aborted(error),
         _ => error.into(),
     }
 }
 
 impl RedisClient {
     fn key(&self, key: u64) -> String {
-        format!("{}:{key}", self.prefix)
+        let prefix = &self.prefix;
+        // In a cluster, only the part in braces selects the slot, and a transaction must stay in one.
+        match (&self.routing, self.target.config.generator) {
+            (None, _) => format!("{prefix}:{key}"),
+            (Some(_), GeneratorKind::ListAppend | GeneratorKind::RwRegister) => {
+                format!("{{{prefix}}}:{key}")
+            }
+            (Some(_), _) => format!("{{{prefix}:{key}}}"),
+        }
     }
 
     async fn call<T: FromRedisValue>(&mut self, words: impl ToRedisArgs) -> ClientResult<T> {
+        self.repeat_asking().await?;
         Cmd::new()
             .arg(words)
             .query_async(&mut self.connection)
@@ -67,15 +95,18 @@ impl RedisClient {
     }
 
     /// Waits until the replicas have all that the last operation wrote or read. `WAIT` covers only the
-    /// connection's own writes, so one more is made first.
-    async fn await_replicas(&mut self) -> ClientResult<()> {
+    /// connection's own writes, so `marker` is written first.
+    async fn await_replicas(&mut self, marker: &str) -> ClientResult<()> {
         let wanted: u64 = self.target.config.option("wait").parse()?;
         let waits_for_disks = self.target.config.option("wait-aof") == "true";
         if wanted == 0 && !waits_for_disks || self.target.is_final() {
             return Ok(());
         }
         let mut pipeline = redis::pipe();
-        pipeline.cmd("INCR").arg(&self.prefix).ignore();
+        if self.is_asking() {
+            pipeline.cmd("ASKING").ignore();
+        }
+        pipeline.cmd("INCR").arg(marker).ignore();
         let count = if waits_for_disks {
             pipeline.cmd("WAITAOF").arg((1, wanted, 0));
             match pipeline.query_async(&mut self.connection).await? {
@@ -109,6 +140,7 @@ impl RedisClient {
                 }
             };
         }
+        self.repeat_asking().await?;
         let replies: Vec<redis::Value> = pipeline
             .atomic()
             .query_async(&mut self.connection)
@@ -200,47 +232,62 @@ impl DatabaseClient for RedisClient {
 
     async fn check(&mut self) -> ClientResult<ServerHealth> {
         let digest: String = self.call(("DEBUG", "DIGEST")).await?;
+        let hash = match self.routing {
+            Some(_) => self.compare_with_primary(&digest).await?,
+            None => format!("the digest {digest}"),
+        };
         Ok(ServerHealth::Sound {
             checks: "`DEBUG DIGEST`",
-            hash: format!("the digest {digest}"),
+            hash,
         })
     }
 
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
-        let mut connection = open(&target.server().authority()).await?;
-        let (user, password) = (
-            target.config.option("user"),
-            target.config.option("password"),
-        );
-        if !password.is_empty() {
-            cmd("AUTH")
-                .arg((user, password))
-                .exec_async(&mut connection)
-                .await?;
-        }
-        let info: String = cmd("INFO")
-            .arg("replication")
-            .query_async(&mut connection)
-            .await?;
-        target.check_role(!info.contains("role:slave"))?;
-        Ok(Self {
+        let mut client = Self {
             target,
-            connection,
+            connection: log_in(target.config, &target.server().authority()).await?,
             prefix: target.config.namespace(),
-        })
+            routing: None,
+        };
+        let cluster: String = client.call(("INFO", "cluster")).await?;
+        if cluster.contains("cluster_enabled:1") {
+            client.enter_cluster_mode().await?;
+        } else {
+            let info: String = client.call(("INFO", "replication")).await?;
+            target.check_role(!info.contains("role:slave"))?;
+        }
+        Ok(client)
+    }
+
+    fn take_redirect(&mut self) -> Option<String> {
+        self.routing.as_mut()?.redirect.take()
     }
 
     async fn set_up(&mut self) -> ClientResult<()> {
-        self.await_replicas().await
+        if self.routing.is_some() {
+            return cluster::set_up(self.target.config).await;
+        }
+        if !self.target.config.option("cluster-replicas").is_empty() {
+            return Err(ClientError::rejected(
+                "`cluster-replicas` needs servers with `cluster-enabled yes`",
+            ));
+        }
+        self.await_replicas(&self.prefix.clone()).await
     }
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let key = self.key(op.key);
+        self.route_to(&key).await?;
         let result = self.command(op).await?;
         // A demoted server refuses writes, but goes on answering reads and scripts that write nothing.
         if op.is_read_only() || matches!(op.call, Call::Cas { .. }) && result == false {
             let info: String = self.call(("INFO", "replication")).await?;
             self.target.confirm_role(!info.contains("role:slave"))?;
         }
-        self.await_replicas().await.map(|()| result)
+        let marker = match self.routing {
+            Some(_) => format!("{key}:wait"),
+            None => self.prefix.clone(),
+        };
+        self.await_replicas(&marker).await.map(|()| result)
     }
 }

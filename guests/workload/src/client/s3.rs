@@ -108,7 +108,7 @@ impl S3Client {
 impl DatabaseClient for S3Client {
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let option = |name| target.config.option(name);
-        let endpoint = format!("http://{}", target.server().authority()).parse()?;
+        let endpoint = target.url().parse()?;
         Ok(Self {
             client: new_client(|_| {})?,
             bucket: Bucket::new(endpoint, UrlStyle::Path, option("bucket"), option("region"))?,

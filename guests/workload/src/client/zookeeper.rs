@@ -144,7 +144,7 @@ impl DatabaseClient for ZooKeeperClient {
         let connector = Client::connector()
             .with_session_timeout(lease)
             .with_fail_eagerly();
-        let client = connector.connect(&target.server().authority()).await?;
+        let client = connector.connect(&target.address().await?).await?;
         Ok(Self {
             target,
             client,

@@ -88,11 +88,10 @@ pub fn write_bundle(store: &ArtifactStore, path: &Path) -> Result<(), ArtifactEr
         }
     }
     // The models of one client share most of their dependencies, so they are built in a row.
-    for client in workload::clients(MachineModel::NEWEST.number()) {
+    for build in workload::builds(MachineModel::NEWEST.number()) {
         for model in 1..=MachineModel::NEWEST.number() {
-            if workload::clients(model).contains(&client) {
-                let bytes = workload::program(store, client, model)?;
-                programs.push((workload::name(client, model), bytes));
+            if workload::builds(model).contains(&build) {
+                programs.push((build.name(model), workload::obtain(store, build, model)?));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use chaosrun_language::plan::workload::WorkloadClient;
+use chaosrun_language::plan::workload::{WorkloadClient, WorkloadSpec};
 
 use super::bundle;
 use super::init::{require_cargo, sources_of, write_sources};
@@ -19,40 +19,94 @@ use crate::store::ArtifactStore;
 
 /// Names a prebuilt executable, for hosts without cargo.
 const PREBUILT: &str = "CHAOSRUN_WORKLOAD";
+/// The cargo feature that adds TLS to a client. It is optional because it doubles the smaller builds.
+const TLS_FEATURE: &str = "tls";
 
-/// The executable for `client`. It is public only for benchmarks, and is not a stable interface.
+/// One build of the program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ClientBuild {
+    client: WorkloadClient,
+    has_tls: bool,
+}
+
+impl ClientBuild {
+    pub fn of(spec: &WorkloadSpec) -> Self {
+        Self {
+            client: spec.client,
+            has_tls: spec.uses_tls(),
+        }
+    }
+
+    fn features(self) -> Vec<&'static str> {
+        let mut features = vec![self.client.name()];
+        if self.has_tls {
+            features.push(TLS_FEATURE);
+        }
+        features
+    }
+
+    /// The program's name in the cache and in a bundle.
+    pub(super) fn name(self, model: u32) -> String {
+        format!("workload-{}-model-{model}", self.features().join("-"))
+    }
+}
+
+/// The executable for `client` without TLS. It is public only for benchmarks, and is not a stable interface.
 pub fn program(
     store: &ArtifactStore,
     client: WorkloadClient,
+    model: u32,
+) -> Result<Vec<u8>, ArtifactError> {
+    obtain(
+        store,
+        ClientBuild {
+            client,
+            has_tls: false,
+        },
+        model,
+    )
+}
+
+pub(crate) fn obtain(
+    store: &ArtifactStore,
+    wanted: ClientBuild,
     model: u32,
 ) -> Result<Vec<u8>, ArtifactError> {
     let read = |path: PathBuf| fs::read(&path).map_err(ArtifactError::io("read", &path));
     if let Some(path) = std::env::var_os(PREBUILT).filter(|path| !path.is_empty()) {
         return read(path.into());
     }
-    let name = name(client, model);
+    let name = wanted.name(model);
     if let Some(program) = bundle::find(&name)? {
         return Ok(program);
     }
     let files = layout(model);
     let recipe = blake3::hash(format!("{files:?}").as_bytes()).to_hex();
-    read(store.obtain(&name, &recipe, &|context| build(&files, client, context))?)
+    read(store.obtain(&name, &recipe, &|context| build(&files, wanted, context))?)
 }
 
-/// The clients of a machine model: those for which its program has a feature.
-pub(super) fn clients(model: u32) -> Vec<WorkloadClient> {
+/// The builds that the features of a machine model's program allow.
+pub(super) fn builds(model: u32) -> Vec<ClientBuild> {
     let manifest = layout(model).remove("Cargo.toml").unwrap_or_default();
     let manifest: toml::Table = toml::from_str(&manifest).unwrap_or_default();
     let features = manifest.get("features").and_then(toml::Value::as_table);
     let names = features.into_iter().flat_map(toml::Table::keys);
-    names
-        .filter_map(|name| toml::Value::from(name.as_str()).try_into().ok())
-        .collect()
-}
-
-/// The program's name in the cache and in a bundle.
-pub(super) fn name(client: WorkloadClient, model: u32) -> String {
-    format!("workload-{}-model-{model}", client.name())
+    let clients = names.filter_map(|name| toml::Value::from(name.as_str()).try_into().ok());
+    let has_tls_feature = features.is_some_and(|table| table.contains_key(TLS_FEATURE));
+    let mut builds = Vec::new();
+    for client in clients {
+        builds.push(ClientBuild {
+            client,
+            has_tls: false,
+        });
+        if has_tls_feature && client != WorkloadClient::Adapter {
+            builds.push(ClientBuild {
+                client,
+                has_tls: true,
+            });
+        }
+    }
+    builds
 }
 
 /// The files to build. The SDK moves below the program's workspace root, because cargo hashes the absolute
@@ -76,9 +130,10 @@ fn layout(model: u32) -> BTreeMap<String, String> {
 
 fn build(
     files: &BTreeMap<String, String>,
-    client: WorkloadClient,
+    wanted: ClientBuild,
     context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
+    let client = wanted.client;
     let what = format!("building the workload client `{}`", client.name());
     require_cargo(&what)?;
     // All clients share one directory, and so the dependencies that they have in common.
@@ -95,7 +150,7 @@ fn build(
     };
     let mut command = process::command("cargo");
     recipe.configure(&mut command);
-    command.args(["--locked", "--features", client.name()]);
+    command.args(["--locked", "--features", &wanted.features().join(",")]);
     if client == WorkloadClient::Etcd {
         let tree = host_tools::fetch(context.store, &["libprotobuf-dev", "protobuf-compiler"])?;
         let wrappers = ToolWrappers {
@@ -127,6 +182,10 @@ fn build(
 
 #[test]
 fn the_clients_of_a_model_are_those_of_its_sources() {
-    assert_eq!(clients(1), []);
-    assert_eq!(clients(2).len(), 10);
+    assert_eq!(builds(1), []);
+    assert_eq!(builds(2).len(), 10);
+    let names = Vec::from_iter(builds(4).iter().map(|build| build.name(4)));
+    for name in ["workload-kafka-model-4", "workload-redis-tls-model-4"] {
+        assert!(names.contains(&name.to_owned()), "{names:?}");
+    }
 }

@@ -28,6 +28,14 @@ pub(super) const DRIVERS: [&str; 2] = ["squashfs", "overlay"];
 /// A tree with more bytes than this goes onto a root disk by default.
 const LARGE_TREE: u64 = 64 << 20;
 
+/// The size of the largest tree that a node can unpack in memory. The initrd holds one copy, and the root
+/// tmpfs gets half of what that and the kernel leave.
+const fn room_for_tree(memory_bytes: u64) -> u64 {
+    const KERNEL_AND_MODULES: u64 = 80 << 20;
+    // Files grow by a tenth or so when they are rounded up to pages.
+    memory_bytes.saturating_sub(KERNEL_AND_MODULES) * 10 / 33
+}
+
 /// An added file with more bytes than this goes onto the root disk, if there is one. Smaller files
 /// stay in the initrd, so that changing them does not rebuild the disk.
 const LARGE_FILE: u64 = 32 << 20;
@@ -351,6 +359,9 @@ impl ImageBuilder<'_> {
         let is_kept = node.disks.iter().any(DiskSpec::is_root_overlay);
         match if is_kept { RootStorage::Disk } else { root } {
             RootStorage::Memory => Ok(false),
+            RootStorage::Auto if self.plan.has(ModelRule::FittingTrees) => {
+                Ok(able && bytes > LARGE_TREE.min(room_for_tree(node.memory_bytes)))
+            }
             RootStorage::Auto => Ok(able && bytes > LARGE_TREE),
             // The drivers of a user's own kernel are unknown, so init reports a failure at boot.
             RootStorage::Disk if able || node.kernel.name == KernelName::File => Ok(true),

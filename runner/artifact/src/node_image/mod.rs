@@ -569,7 +569,8 @@ impl<'a> ImageBuilder<'a> {
                 built.program
             }
             GuestSource::Workload { spec } => {
-                guest::workload::program(self.store, spec.client, self.plan.model)?.into()
+                let build = guest::workload::ClientBuild::of(spec);
+                guest::workload::obtain(self.store, build, self.plan.model)?.into()
             }
             GuestSource::Binary { file }
             | GuestSource::Initrd { file }

@@ -90,6 +90,13 @@ impl Plan {
 }
 
 impl WorkloadSpec {
+    /// Whether the client encrypts its connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.options.get("tls").is_some_and(|value| value == "true")
+    }
+
     /// The name of the guest that runs its embedded adapter.
     pub(super) fn adapter_guest(&self) -> String {
         format!("adapter-{}", self.name)

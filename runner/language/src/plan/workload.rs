@@ -126,6 +126,8 @@ pub enum WorkloadClient {
     S3,
     /// ZooKeeper.
     Zookeeper,
+    /// Kafka and compatible brokers.
+    Kafka,
 }
 
 impl WorkloadClient {
@@ -143,6 +145,7 @@ impl WorkloadClient {
             Self::Redis => "redis",
             Self::S3 => "s3",
             Self::Zookeeper => "zookeeper",
+            Self::Kafka => "kafka",
         }
     }
 }

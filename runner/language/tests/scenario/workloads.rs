@@ -143,6 +143,23 @@ fn mistakes_are_reported_by_name() {
             "set client=etcd; model 1",
             "`workload` needs machine model 2",
         ),
+        ("log client=kafka; model 3", "`kafka` needs machine model 4"),
+        (
+            "set client=etcd { options tls=\"true\" }; model 3",
+            "`tls` needs machine model 4",
+        ),
+        (
+            "set client=etcd { options identity=\"/a\" }",
+            "`identity` needs TLS",
+        ),
+        (
+            "set client=etcd { options tls=\"true\" identity=\"/a\" }",
+            "has no file for its `identity`",
+        ),
+        (
+            "set client=etcd { file \"/a\" content=a }",
+            "`file` does not apply to this client",
+        ),
         ("set client=etcd; workload set client=redis", "twice"),
         (
             "set client=etcd; faults { at \"1s\" { kill workload } }",

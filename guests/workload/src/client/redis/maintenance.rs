@@ -21,7 +21,7 @@ async fn watched_primary(sentinel: &mut MultiplexedConnection) -> ClientResult<(
 }
 
 impl RedisClient {
-    async fn info(&mut self, section: &str, field: &str) -> ClientResult<String> {
+    pub(super) async fn info(&mut self, section: &str, field: &str) -> ClientResult<String> {
         let text: String = self.call(("INFO", section)).await?;
         let value = text
             .lines()
@@ -48,8 +48,11 @@ impl RedisClient {
 
     /// `FAILOVER` would confuse Sentinels, so it is only used if the node has none.
     async fn fail_over(&mut self) -> ClientResult<String> {
-        let Ok(mut sentinel) =
-            open(&format!("{}:{SENTINEL_PORT}", self.target.server().host)).await
+        let Ok(mut sentinel) = open(
+            self.target.config,
+            &format!("{}:{SENTINEL_PORT}", self.target.server().host),
+        )
+        .await
         else {
             self.call::<()>(("FAILOVER", "TIMEOUT", 1000)).await?;
             return await_change("its role", "master".to_owned(), async || {
@@ -95,6 +98,7 @@ impl RedisClient {
                     count => Ok(format!("closed {count} of its replication links")),
                 }
             }
+            "failover" if self.routing.is_some() => self.take_over_shard().await,
             "failover" => self.fail_over().await,
             _ => unknown_action(action),
         }

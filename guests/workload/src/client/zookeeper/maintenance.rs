@@ -124,7 +124,7 @@ impl ZooKeeperClient {
 
     async fn digest_mismatches(&self) -> ClientResult<u64> {
         let (mut socket, mut text) = (
-            TcpStream::connect(self.target.server().authority()).await?,
+            TcpStream::connect(self.target.address().await?).await?,
             String::new(),
         );
         socket.write_all(b"mntr").await?;

@@ -227,8 +227,8 @@ pub static GUEST: SectionDef = SectionDef {
                 ValueType::Choice(&["auto", "memory", "disk"]),
                 "Where nodes store the directory, packages or image. A `disk` is shared by all \
              nodes and uses none of their memory; their writes are lost on \
-             restart. `auto` uses a disk for images and for trees above 64 MiB, if the kernel \
-             is a Debian kernel.",
+             restart. `auto` uses a disk for images, and for trees above 64 MiB or about a fifth of the \
+             node's memory, if the kernel is a Debian kernel.",
             )
             .default("auto"),
             key(

@@ -463,7 +463,7 @@ pub static FAULTS: SectionDef = SectionDef {
             ValueType::Choices(&["process-kill", "power-loss", "call-error", "sync-error"]),
             "Makes a search try these faults at every call on a mounted disk, and then stop. Plain runs get \
              none of them. `sync-error` is `call-error` at syncs alone. See \
-             [crash tests](CRASH-TEST.md#faults).",
+             [crash tests](CRASH-TEST-REFERENCE.md#faults).",
         ),
         key(
             "variations",

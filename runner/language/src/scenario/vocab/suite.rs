@@ -16,7 +16,7 @@ const COMMAND: &[KeyDef] = &[
 pub(super) static LOAD: SectionDef = SectionDef {
     name: "load",
     doc: "A command that runs repeatedly while faults are injected, on a node that they spare. It may fail. \
-          See [your own tests](FROM-COMPOSE.md#loads-and-checks).",
+          See [your own tests](LOADS-AND-CHECKS.md).",
     args: &["command"],
     variadic: false,
     groups: &[COMMAND],
@@ -25,7 +25,7 @@ pub(super) static LOAD: SectionDef = SectionDef {
 pub(super) static CHECK: SectionDef = SectionDef {
     name: "check",
     doc: "A command that runs after the faults have ended and all services are healthy, and must succeed. \
-          Each test case that it [reports](FROM-COMPOSE.md#results) is a property.",
+          Each test case that it [reports](LOADS-AND-CHECKS.md#results) is a property.",
     args: &["command"],
     variadic: false,
     groups: &[

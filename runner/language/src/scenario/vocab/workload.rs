@@ -76,8 +76,8 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         key(
             "client",
             ValueType::Text,
-            "`postgres`, `mysql`, `redis`, `etcd`, `zookeeper`, `nats`, `mongodb`, `s3`, `http`, or \
-             the path of an adapter: relative on the host, or absolute in the guest.",
+            "`postgres`, `mysql`, `redis`, `etcd`, `zookeeper`, `nats`, `kafka`, `mongodb`, `s3`, `http`, \
+             or the path of an adapter: relative on the host, or absolute in the guest.",
         ),
         key("on", ValueType::Names(NameKind::Selector), "The servers, which must hold the same data.")
             .default("all"),
@@ -147,7 +147,7 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
             ValueType::Texts,
             "The Debian packages that the adapter needs. One named `*.py` also gets `python3`.",
         ),
-        key("file", ValueType::Block(&FILE), "A file that the adapter needs.").many(),
+        key("file", ValueType::Block(&FILE), "A file that the adapter needs, or a client's `identity`.").many(),
         key("env", ValueType::Map, "The adapter's environment variables.").many(),
         key("command", ValueType::Texts, "For `key-value`: the adapter and arguments, instead of `client`."),
         key(

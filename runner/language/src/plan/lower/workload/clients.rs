@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::plan::ModelRule;
 use crate::plan::lower::{Lowerer, clip};
-use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator};
+use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator, WorkloadSpec};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -19,6 +19,7 @@ pub(super) const CLIENTS: &[&str] = &[
     "etcd",
     "zookeeper",
     "nats",
+    "kafka",
     "mongodb",
     "s3",
     "http",
@@ -77,6 +78,21 @@ const WAIT: ClientOption = ("wait", "0", &["0", "1", "2", "3", "4", "5", "6"]);
 const WAIT_AOF: ClientOption = ("wait-aof", "", &["true", "false"]);
 const REPLICAS: ClientOption = ("replicas", "", &["1", "2", "3", "4", "5"]);
 const STORAGE: ClientOption = ("storage", "file", &["file", "memory"]);
+const CLUSTER_REPLICAS: ClientOption = ("cluster-replicas", "", &["0", "1", "2"]);
+const TLS: ClientOption = ("tls", "", &["true", "false"]);
+const IDENTITY: ClientOption = ("identity", "", &[]);
+/// The options of every built-in client.
+const SHARED_OPTIONS: [ClientOption; 2] = [TLS, IDENTITY];
+
+/// The rule of an option that came later than its client. Plans have such an option only if it is written,
+/// so that those of released models keep their hashes.
+fn rule_of(option: &ClientOption) -> Option<ModelRule> {
+    match *option {
+        WAIT_AOF => Some(ModelRule::Maintenance),
+        CLUSTER_REPLICAS | TLS | IDENTITY => Some(ModelRule::KafkaAndTls),
+        _ => None,
+    }
+}
 
 pub(super) fn support(client: WorkloadClient) -> ClientSupport {
     let (port, generators, options): (_, &[&str], &[ClientOption]) = match client {
@@ -100,7 +116,13 @@ pub(super) fn support(client: WorkloadClient) -> ClientSupport {
         WorkloadClient::Redis => (
             6379,
             REDIS_GENERATORS,
-            &[("user", "default", &[]), PASSWORD, WAIT, WAIT_AOF],
+            &[
+                ("user", "default", &[]),
+                PASSWORD,
+                WAIT,
+                WAIT_AOF,
+                CLUSTER_REPLICAS,
+            ],
         ),
         WorkloadClient::Etcd => (
             2379,
@@ -120,6 +142,11 @@ pub(super) fn support(client: WorkloadClient) -> ClientSupport {
             &[READS],
         ),
         WorkloadClient::Nats => (4222, &["log"], &[USER, PASSWORD, REPLICAS, STORAGE]),
+        WorkloadClient::Kafka => (
+            9092,
+            &["log", "queue"],
+            &[REPLICAS, ("acks", "all", &["all", "1"])],
+        ),
         WorkloadClient::Mongodb => (
             27017,
             MONGODB_GENERATORS,
@@ -156,11 +183,10 @@ impl Lowerer<'_> {
         block: &ScenarioBlock,
         client: WorkloadClient,
     ) -> BTreeMap<String, String> {
-        let known = support(client).options;
-        // The plans of released models lack the options that came later.
+        let known = [support(client).options, &SHARED_OPTIONS].concat();
         let defaults = known
             .iter()
-            .filter(|option| **option != WAIT_AOF)
+            .filter(|option| rule_of(option).is_none())
             .map(|&(name, default, _)| (name.to_owned(), default.to_owned()));
         let mut options: BTreeMap<_, _> = defaults.collect();
         for (name, value) in block.map("options") {
@@ -170,8 +196,11 @@ impl Lowerer<'_> {
                     let what = format!("{} option", client.name());
                     self.report_undefined(&what, &name.value, name.span, &names, None);
                 }
-                Some(&WAIT_AOF) if !self.has(ModelRule::Maintenance) => {
-                    self.require(ModelRule::Maintenance, &name.value, name.span);
+                Some(option)
+                    if let Some(rule) = rule_of(option)
+                        && !self.has(rule) =>
+                {
+                    self.require(rule, &name.value, name.span);
                 }
                 Some((_, _, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value) => {
                     let title = format!("the option `{}` can't be `{}`", name.value, clip(&value));
@@ -183,6 +212,32 @@ impl Lowerer<'_> {
             }
         }
         options
+    }
+
+    /// Checks that a client certificate is used, and that the workload has its file.
+    pub(super) fn check_identity(&mut self, block: &ScenarioBlock, spec: &WorkloadSpec) {
+        let Some(path) = spec.options.get("identity") else {
+            return;
+        };
+        let has_file = block
+            .blocks("file")
+            .any(|file| file.text("path") == Some(path));
+        let (title, help) = if !spec.uses_tls() {
+            (
+                "`identity` needs TLS",
+                "add the option `tls=\"true\"`".to_owned(),
+            )
+        } else if !has_file {
+            (
+                "the workload has no file for its `identity`",
+                format!("add `file \"{}\" from=\"client.pem\"`", clip(path)),
+            )
+        } else {
+            return;
+        };
+        let diag = Diag::error(codes::MISSING_KEY, title)
+            .label(block.span_of("options"), "in these options");
+        self.push(diag.help(help));
     }
 
     /// Lowers the `request` blocks, which must cover the generator's operations.

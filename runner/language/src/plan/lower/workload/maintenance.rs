@@ -26,7 +26,10 @@ enum ActionScope {
 const fn built_in(client: WorkloadClient) -> &'static [(&'static str, ActionScope, usize)] {
     use ActionScope::{Data, Server};
     match client {
-        WorkloadClient::Adapter | WorkloadClient::Http | WorkloadClient::S3 => &[],
+        WorkloadClient::Adapter
+        | WorkloadClient::Http
+        | WorkloadClient::Kafka
+        | WorkloadClient::S3 => &[],
         WorkloadClient::Etcd => &[
             ("compact", Server, 1),
             ("defragment", Server, 1),

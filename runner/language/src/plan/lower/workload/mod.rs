@@ -140,13 +140,18 @@ impl Lowerer<'_> {
             }));
         let properties = self.workload_properties(block, &spec, outage_ns);
         let name = format!("workload-{}", spec.name);
+        // An adapter's files belong to its own guest.
+        let files = match spec.client {
+            WorkloadClient::Adapter => Vec::new(),
+            _ => self.added_files(block),
+        };
         let program = GuestSource::Workload {
             spec: Box::new(spec),
         };
         let guest = guest::guest(
             &ScenarioBlock::empty(&vocab::GUEST, block.span),
             program,
-            Vec::new(),
+            files,
         );
         if let Some((_, first)) = self.guests.insert(name.clone(), (guest, block.span)) {
             self.duplicate_name("guest", &name, block.span, first);
@@ -195,12 +200,14 @@ impl Lowerer<'_> {
             checks_servers: false,
             checks_availability: outage_ns.is_some(),
         };
+        if client != WorkloadClient::Adapter {
+            spec.options = self.client_options(block, client);
+        }
         self.reject_unused_workload_keys(block, &spec);
         self.check_workload_ranges(block, &spec);
-        match client {
-            WorkloadClient::Adapter => {}
-            WorkloadClient::Http => spec.requests = self.http_templates(block, generator),
-            _ => spec.options = self.client_options(block, client),
+        self.check_identity(block, &spec);
+        if client == WorkloadClient::Http {
+            spec.requests = self.http_templates(block, generator);
         }
         let on = self.nodes_of(block, "on")?;
         let servers = self.members(&on).to_vec();
@@ -231,7 +238,11 @@ impl Lowerer<'_> {
             return Some(WorkloadClient::Adapter);
         }
         if CLIENTS.contains(&name) {
-            return Some(variant(name));
+            let client = variant(name);
+            if client == WorkloadClient::Kafka {
+                self.require(ModelRule::KafkaAndTls, name, block.span_of("client"))?;
+            }
+            return Some(client);
         }
         let diag = match name {
             "" => Diag::error(codes::MISSING_KEY, "the workload has no `client`"),
@@ -296,10 +307,14 @@ impl Lowerer<'_> {
         for (key, applies, owner) in [
             ("embedded", is_adapter, "client"),
             ("packages", is_adapter, "client"),
-            ("file", is_adapter, "client"),
+            (
+                "file",
+                is_adapter || spec.options.contains_key("identity"),
+                "client",
+            ),
             ("env", is_adapter, "client"),
             ("port", !is_adapter, "client"),
-            ("options", !is_adapter && !is_http, "client"),
+            ("options", !is_adapter, "client"),
             ("request", is_http, "client"),
             ("isolation", spec.isolation.is_some(), "client"),
             (
