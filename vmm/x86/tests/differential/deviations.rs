@@ -1,10 +1,12 @@
-//! The corner cases in which the emulator does not follow Intel's CPUs, as seen on signature 0x50654.
-//! On AMD hosts, these cases are compared in full.
+//! The corner cases in which the emulator does not follow Intel's CPUs, as seen on signature 0x50654, or the
+//! first generation of AMD's Zen. On other AMD hosts, these cases are compared in full.
 
 use chaosrun_cpu_vendor::{Vendor, host};
 use iced_x86::{Code, Instruction, Mnemonic as M, Register};
 
 use crate::builder::{self, RAX, RDI};
+use crate::compare::compare;
+use crate::host_limits;
 use crate::layout::WINDOW;
 use crate::state::{CaseOutcome, DiffCase};
 
@@ -21,10 +23,10 @@ pub fn explain(
     native: &CaseOutcome,
     emulated: &CaseOutcome,
 ) -> Option<&'static str> {
-    if host() != Vendor::Intel {
-        return None;
-    }
     let instruction = builder::decode(&case.native_bytes(), case.regs.rip, case.bits);
+    if host() != Vendor::Intel {
+        return explain_on_first_zen(case, &instruction, native, emulated);
+    }
     let address = builder::memory_address(case, &instruction).unwrap_or(0);
     let is_misaligned = |to| !address.is_multiple_of(to);
     let checks_alignment = case.regs.rflags & builder::ALIGNMENT_CHECK != 0;
@@ -75,6 +77,37 @@ pub fn explain(
         _ => return None,
     };
     applies.then_some(reason)
+}
+
+fn explain_on_first_zen(
+    case: &DiffCase,
+    instruction: &Instruction,
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
+) -> Option<&'static str> {
+    // Linux marks the processors on which a null selector may leave the base.
+    if !host_limits::has_cpu_flag("null_seg") {
+        return None;
+    }
+    let mut expected = emulated.clone();
+    let reason = if instruction.code() == Code::VEX_Vmovddup_ymm_ymmm256 {
+        if native.cr2.wrapping_sub(emulated.cr2) <= 8 {
+            expected.cr2 = native.cr2;
+        }
+        "the host's VMOVDDUP reads only the elements that it duplicates"
+    } else {
+        let is_null = |selector: u16| selector < 4;
+        if is_null(emulated.regs.selectors.fs) {
+            expected.regs.fs_base = case.regs.fs_base;
+        }
+        if is_null(emulated.regs.selectors.gs) {
+            expected.regs.gs_base = case.regs.gs_base;
+        }
+        "the host keeps a segment's base when it loads a null selector"
+    };
+    compare(case, native, &expected)
+        .is_empty()
+        .then_some(reason)
 }
 
 fn differs_by_partial_store(

@@ -67,15 +67,13 @@ pub fn splits_lock(instruction: &Instruction, address: u64) -> bool {
     let exchanges = instruction.mnemonic() == M::Xchg && instruction.op0_kind() == OpKind::Memory;
     let locked = instruction.has_lock_prefix() || exchanges;
     let size = instruction.memory_size().size() as u64;
-    locked && address % LINE + size > LINE && host_detects_split_locks()
+    locked && address % LINE + size > LINE && has_cpu_flag("split_lock_detect")
 }
 
-fn host_detects_split_locks() -> bool {
-    static DETECTS: OnceLock<bool> = OnceLock::new();
-    *DETECTS.get_or_init(|| {
-        let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        cpuinfo
-            .split_whitespace()
-            .any(|word| word == "split_lock_detect")
-    })
+/// Whether Linux lists a feature or a bug of the host's processor.
+pub fn has_cpu_flag(flag: &str) -> bool {
+    static CPUINFO: OnceLock<String> = OnceLock::new();
+    let cpuinfo =
+        CPUINFO.get_or_init(|| std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default());
+    cpuinfo.split_whitespace().any(|word| word == flag)
 }
