@@ -67,6 +67,19 @@ fn main() {
     boot()
 }
 
+/// A program that finds files missing would fail for no fault of its own, or recreate them and hide the cause.
+fn reason_not_to_start(has_all_files: bool, is_mounted: bool) -> Option<&'static str> {
+    if !has_all_files {
+        Some(
+            "the node's files do not fit in memory; raise its `memory`, or give its guest `root \"disk\"`",
+        )
+    } else if !is_mounted {
+        Some("a disk could not be mounted")
+    } else {
+        None
+    }
+}
+
 fn boot() -> ! {
     mounts::mount_all();
     report::open();
@@ -107,18 +120,12 @@ fn boot() -> ! {
     let expected = !config.workloads.is_empty();
     let is_mounted = has_root && disks::mount_all(&config, &setup);
     let writable = is_mounted.then(|| disks::writable_paths(&config.mounts, overlay.is_some()));
-    let workloads = if !has_all_files {
-        let advice = "raise its `memory`, or give its guest `root \"disk\"`";
-        report::error(format!(
-            "no program is started, because the node's files do not fit in memory; {advice}"
-        ));
-        Vec::new()
-    } else if is_mounted {
-        config.workloads
-    } else {
-        // A program that finds its data missing would recreate it, and hide the cause.
-        report::error("no program is started, because a disk could not be mounted".to_owned());
-        Vec::new()
+    let workloads = match reason_not_to_start(has_all_files, is_mounted) {
+        None => config.workloads,
+        Some(reason) => {
+            report::error(format!("no program is started, because {reason}"));
+            Vec::new()
+        }
     };
     if !setup.volume_clients.is_empty() {
         report::attempt(
