@@ -71,3 +71,14 @@ fn the_summary_of_a_plan_says_what_each_step_waits_for() {
         assert!(summary.contains(step), "{summary}");
     }
 }
+
+#[test]
+fn a_drift_that_would_exceed_the_promised_skew_is_refused() {
+    let with_drift = |drift| {
+        messages(&format!(
+            "tolerates clock-drift={drift:?} clock-skew=\"500ms\""
+        ))
+    };
+    assert!(with_drift("10%").contains("further apart than `clock-skew` allows"));
+    assert_eq!(with_drift("0.1%"), "");
+}

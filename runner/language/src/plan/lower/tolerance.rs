@@ -213,9 +213,21 @@ impl Lowerer<'_> {
             2 * u128::from(drift_ppb.min(MAX_DRIFT_PPB)) * longest_ns / u128::from(SECOND_NS);
         let skew_ns = block.amount("clock-skew").unwrap_or(0);
         let left_ns = skew_ns.saturating_sub(u64::try_from(drifted_ns).unwrap_or(u64::MAX));
+        if skew_ns > 0 && left_ns == 0 {
+            let title = "`clock-drift` would move the dates further apart than `clock-skew` allows";
+            let drifted_ms = drifted_ns.div_ceil(1_000_000);
+            let diag = Diag::error(codes::OUT_OF_RANGE, title).label(
+                block.span_of("clock-drift"),
+                format!("adds up to {drifted_ms}ms in this run"),
+            );
+            self.push(diag.help(
+                "nothing corrects a drifting clock; promise less drift, or a larger skew if the system \
+                 does not rely on its bound",
+            ));
+        }
         FaultSizes {
             drift_ppb,
-            skew_ns: left_ns.max(skew_ns / 2),
+            skew_ns: left_ns,
             replaces_disks: has_disks(block, "lost"),
             upgrade: None,
         }

@@ -119,7 +119,7 @@ pub static EXPLORE: SectionDef = SectionDef {
         key(
             "coverage-on",
             ValueType::Names(NameKind::Selector),
-            "The nodes whose coverage counts. The default is all nodes.",
+            "The nodes whose coverage counts. The default is all but the clients.",
         ),
         key(
             "log",

@@ -147,7 +147,7 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
             ValueType::Texts,
             "The Debian packages that the adapter needs. One named `*.py` also gets `python3`.",
         ),
-        key("file", ValueType::Block(&FILE), "A file that the adapter needs, or a client's `identity`.").many(),
+        key("file", ValueType::Block(&FILE), "A file for the adapter, or a client's `identity`.").many(),
         key("env", ValueType::Map, "The adapter's environment variables.").many(),
         key("command", ValueType::Texts, "For `key-value`: the adapter and arguments, instead of `client`."),
         key(

@@ -60,6 +60,14 @@ const REDIS_GENERATORS: &[&str] = &[
     "unique-ids",
     "lock",
 ];
+const ETCD_GENERATORS: &[&str] = &[
+    "register",
+    "cas-register",
+    "set",
+    "log",
+    "unique-ids",
+    "lock",
+];
 const MONGODB_GENERATORS: &[&str] = &[
     "register",
     "cas-register",
@@ -124,18 +132,7 @@ pub(super) fn support(client: WorkloadClient) -> ClientSupport {
                 CLUSTER_REPLICAS,
             ],
         ),
-        WorkloadClient::Etcd => (
-            2379,
-            &[
-                "register",
-                "cas-register",
-                "set",
-                "log",
-                "unique-ids",
-                "lock",
-            ],
-            &[USER, PASSWORD, READS],
-        ),
+        WorkloadClient::Etcd => (2379, ETCD_GENERATORS, &[USER, PASSWORD, READS]),
         WorkloadClient::Zookeeper => (
             2181,
             &["register", "cas-register", "set", "unique-ids", "lock"],

@@ -31,7 +31,7 @@ fn only_promised_faults_are_drawn() {
     let has = |faults: &[String], text: &str| faults.iter().any(|fault| fault.contains(text));
     let least = drawn("power-loss=#false");
     let most = drawn(
-        r#"clock-drift="30%" clock-skew="1m" new-addresses=#true { disks "failing" "damaged" "lost" }"#,
+        r#"clock-drift="30%" clock-skew="1h" new-addresses=#true { disks "failing" "damaged" "lost" }"#,
     );
     for text in [
         "power-loss",
