@@ -10,7 +10,8 @@ use super::{scenario, sweep};
 const MAKE_IDENTITY: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 7300 \
     -subj /CN=postgres -keyout key.pem -out cert.pem && cat cert.pem key.pem > tls.pem";
 
-/// The workload must pass with TLS. `body` defines the guest `server`, which gets the file `/tls.pem`.
+/// The workload must pass with TLS. `body` defines the guest `server`, which gets `/tls.pem`, and
+/// `/cert.pem` without the key.
 fn assert_passes_with_tls(body: &str, workload: &str) {
     let directory = ScratchDir::new();
     let mut openssl = Command::new("sh");
@@ -32,7 +33,7 @@ fn assert_passes_with_tls(body: &str, workload: &str) {
         r#"scenario tls schema=1 {{
             include "server.kdl"
             date "2037-01-01"
-            guest server {{ file "/tls.pem" from="tls.pem" mode="0644" }}
+            guest server {{ file "/tls.pem" from="tls.pem" mode="0644"; file "/cert.pem" from="cert.pem" }}
             node db {{ guest server; memory "768MiB"; disk data size="512MiB" filesystem=ext4 mount="/data" }}
             workload {generator} rate="50/s" {{
                 options tls="true" identity="/tls.pem"
@@ -67,7 +68,7 @@ fn etcd() {
         packages "etcd-server"
         command "etcd" "--data-dir=/data/etcd" "--listen-client-urls=https://0.0.0.0:2379"
         args "--advertise-client-urls=https://{ip}:2379" "--client-cert-auth" \
-            "--cert-file=/tls.pem" "--key-file=/tls.pem" "--trusted-ca-file=/tls.pem"
+            "--cert-file=/tls.pem" "--key-file=/tls.pem" "--trusted-ca-file=/cert.pem"
         ready port=2379
     }"#;
     assert_passes_with_tls(server, "set client=etcd");
@@ -95,7 +96,7 @@ fn postgresql() {
         env OPTIONS="-c ssl=on -c ssl_cert_file=/tls.pem -c ssl_ca_file=/tls.pem -c ssl_key_file=/tmp/key"
         file "/start" from="SERVICES/postgres.sh" mode="0755"
         file "/trust" content="hostssl all all all cert"
-        command "sh" "-c" "install -m 600 /tls.pem /tmp/key && exec /start"
+        command "sh" "-c" "umask 077 && cp /tls.pem /tmp/key && exec /start"
         user "postgres"
         cwd "/data/main"
         ready port=5432
@@ -150,7 +151,12 @@ fn http() {
 fn zookeeper() {
     let server = r#"guest server {
         packages "libzookeeper-java" "default-jre-headless" "libslf4j-java"
-        file "/start" from="SERVICES/zookeeper.sh" mode="0755"
+        file "/plain" from="SERVICES/zookeeper.sh"
+        // Debian's class path lacks a library that only TLS needs.
+        file "/start" mode="0755" content="""
+            #!/bin/sh
+            exec sh -c "$(sed 's|-cp |&/usr/share/java/netty-codec.jar:|' /plain)" start "$@"
+            """
         env OPTIONS="-Dzookeeper.serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory"
         command "/start" "1" "secureClientPort=2281" "ssl.hostnameVerification=false"
         args "ssl.keyStore.location=/tls.pem" "ssl.trustStore.location=/tls.pem"

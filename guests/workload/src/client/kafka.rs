@@ -202,7 +202,8 @@ impl KafkaClient {
         check("ListOffsets", response.error_code).map(|()| response.offset)
     }
 
-    async fn fetch(&mut self, partition: i32, from: i64) -> ClientResult<Vec<Record>> {
+    /// Fetches from an offset that is before the committed `end`.
+    async fn fetch(&mut self, partition: i32, from: i64, end: i64) -> ClientResult<Vec<Record>> {
         let wanted = FetchPartition::default()
             .with_partition(partition)
             .with_fetch_offset(from)
@@ -215,10 +216,17 @@ impl KafkaClient {
             .with_min_bytes(1)
             .with_max_bytes(FETCH_BYTES)
             .with_topics(vec![topic]);
-        let response = self.leader(partition).await?.call(&request, 12).await?;
+        // In version 12, Tansu 0.6 sends a tagged field that only later versions have.
+        let response = self.leader(partition).await?.call(&request, 11).await?;
         check("Fetch", response.error_code)?;
         let response = only(only(response.responses)?.partitions)?;
         check("Fetch", response.error_code)?;
+        if response.high_watermark < end {
+            return Err(ClientError::aborted(format!(
+                "the end of partition {partition} went back from offset {end} to {}",
+                response.high_watermark
+            )));
+        }
         decode_batches(response.records.unwrap_or_default())
     }
 
@@ -228,15 +236,17 @@ impl KafkaClient {
         let key = Some(Bytes::from(op.key.to_string()));
         let end = self.end_offset(partition).await?;
         while from < end {
-            let mut records = self.fetch(partition, from).await?;
-            // A broker returns whole batches, which may start before the offset.
-            records.retain(|record| record.offset >= from);
-            let Some(last) = records.last() else {
-                return Err(ClientError::aborted(format!(
-                    "partition {partition} ends at offset {end}, but has no record from offset {from}"
-                )));
-            };
-            from = last.offset + 1;
+            let mut records = self.fetch(partition, from, end).await?;
+            // A broker returns whole batches, so a consumer drops the records before its position.
+            records.retain(|record| {
+                let is_new = record.offset >= from;
+                from = from.max(record.offset + 1);
+                is_new
+            });
+            // The last offsets may have no records, for example if their writes have failed.
+            if records.is_empty() {
+                break;
+            }
             records.retain(|record| record.key == key && !record.control);
             if !records.is_empty() {
                 let decode = |record: Record| {

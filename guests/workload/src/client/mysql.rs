@@ -20,8 +20,8 @@ pub struct MysqlConnection(Conn);
 
 #[cfg(feature = "tls")]
 fn ssl_options(identity: &'static str) -> mysql_async::SslOpts {
+    // The library fails without its built-in roots, although it then ignores them.
     let options = mysql_async::SslOpts::default()
-        .with_disable_built_in_roots(true)
         .with_danger_accept_invalid_certs(true)
         .with_danger_skip_domain_validation(true);
     if identity.is_empty() {
