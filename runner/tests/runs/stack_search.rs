@@ -9,7 +9,7 @@ x-service: &service
   command: httpd -f -p 8080 -h /www
   restart: always
   volumes: ["./www:/www:ro"]
-  healthcheck: { test: "nc -z 127.0.0.1 8080" }
+  healthcheck: { test: "netstat -ltn | grep -q :8080" }
 services:
   orders: *service
   payments: *service
@@ -20,8 +20,10 @@ services:
 "#;
 
 const CHECK: &str = r#"
+set -e
 wget -q -O /tmp/paid http://payments:8080/cgi-bin/list
-for order in $(wget -q -O - http://orders:8080/cgi-bin/list); do
+wget -q -O /tmp/orders http://orders:8080/cgi-bin/list
+for order in $(cat /tmp/placed /tmp/orders); do
     grep -q $order /tmp/paid || { echo "error: $order is unpaid"; exit 1; }
 done
 "#;
@@ -29,7 +31,8 @@ done
 const STORE: &str = "echo $QUERY_STRING >>/tmp/rows";
 const CHARGE: &str =
     "timeout 1 wget -q -O /dev/null http://payments:8080/cgi-bin/pay?$QUERY_STRING || exit";
-const LOAD: &str = "--load=tests: sleep 0.2; timeout 2 wget -q -O - http://orders:8080/cgi-bin/order?o$RANDOM$RANDOM";
+const LOAD: &str = "--load=tests: sleep 0.2; o=o$RANDOM$RANDOM; \
+    timeout 2 wget -q -O - http://orders:8080/cgi-bin/order?$o && echo $o >>/tmp/placed";
 
 /// A shop that takes these steps for each order.
 fn shop(steps: [&str; 2]) -> Project {
