@@ -67,7 +67,7 @@ fn main() {
     boot()
 }
 
-/// A program that finds files missing would fail for no fault of its own, or recreate them and hide the cause.
+/// A program that finds files missing would fail, or recreate them and hide the cause.
 fn reason_not_to_start(has_all_files: bool, is_mounted: bool) -> Option<&'static str> {
     if !has_all_files {
         Some(

@@ -58,6 +58,7 @@ const EXCLUSIVE: &[(&str, &[&str], bool)] = &[
     ("disk", &["size", "image", "base"], true),
     ("ready", &["console", "event", "after"], false),
     ("run", &["seed", "seeds"], false),
+    ("tolerates", &["clock-drift", "clock-skew"], false),
     ("partition", &["groups", "isolate"], true),
     ("after", &["event", "console"], true),
     ("link", &["from"], true),
