@@ -29,6 +29,7 @@ PROGRAMS = {
     | {"ip": "iproute2"}
     | {f"/usr/lib/podman/{name}": name for name in ["netavark", "aardvark-dns"]},
     "fresh_boots::puzzles": {"go": "golang-go"},
+    "::skiff": {"protoc": "protobuf-compiler"},
     "templates_of_adapters": {"go": "golang-go"},
     "runs/promises::": {"go": "golang-go"},
     "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
@@ -38,7 +39,7 @@ PROGRAMS = {
 }
 
 # Tests whose servers come from conda-forge.
-CONDA = ["/conda::", "::garage", "::mongodb", "published_bugs_notice"]
+CONDA = ["/conda::", "::garage", "::mongodb", "::seaweedfs", "::tansu", "published_bugs_notice"]
 
 
 def check(part: str, test: IgnoredTest) -> None:

@@ -1,7 +1,9 @@
 //! The scenarios in `scenarios/services` and `scenarios/published`, which run real servers. Each sound
 //! configuration must pass all seeds, and each unsound one must fail for the expected reason.
 
+mod controls;
 mod found;
+mod tls;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -184,6 +186,16 @@ fn redis_with_sentinels() {
 }
 
 #[test]
+#[ignore = "takes minutes"]
+fn valkey_in_cluster_mode() {
+    assert_service("valkey-cluster", "without-wait", "✗ history");
+    let generators =
+        "register cas-register counter list-append rw-register queue log unique-ids lock";
+    let client = r#"valkey { options wait="1" wait-aof="true" }"#;
+    assert_generators_pass("valkey-cluster", client, generators);
+}
+
+#[test]
 #[ignore = "builds another client"]
 fn a_web_service() {
     assert_service("web", "off", "✗ history");
@@ -326,7 +338,13 @@ mod conda {
     #[test]
     #[ignore = "needs micromamba"]
     fn garage_does_not_repair_on_reads() {
-        found::assert_fails("garage-read-repair", &[("garage", "only n1 has")]);
+        found::assert_fails("garage-read-repair", &[("affected", "only n1 has")]);
+    }
+
+    #[test]
+    #[ignore = "needs micromamba, and builds Tansu"]
+    fn tansu_lets_a_consumer_skip_a_record() {
+        found::assert_fails("tansu", &[("skipped-record", "a consumer skipped record")]);
     }
 
     #[test]
@@ -340,6 +358,13 @@ mod conda {
                 ("lost-reply", "reads fail on store"),
             ],
         );
+    }
+
+    #[test]
+    #[ignore = "needs micromamba, and builds Tansu"]
+    fn tansu() {
+        assert_service("tansu", "in-memory", "✗ history");
+        sweep(&scenario("services/tansu"), "queue", "1..3", 0);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The scenarios in `scenarios/found` that have no control. Each is a test of its own, so that `.ci/nightly
-//! --status` shows which of them have failed for their stated reason lately.
+//! The failures of the scenarios in `scenarios/found`. Each scenario is a test of its own, so that
+//! `.ci/nightly --status` shows which of them have failed for their stated reason lately.
 
 use super::{scenario, sweep};
 
@@ -26,7 +26,7 @@ const LOST: &str = "an acknowledged write was lost";
 failures! {
     seven_zip "7zip" { "7zip" => "the archive is lost" }
     apt "apt" { "apt" => "the mark is lost" }
-    beanstalkd "beanstalkd" { "beanstalkd" => "job 5 is lost" }
+    beanstalkd "beanstalkd" { "affected" => "job 5 is lost" }
     bind "bind" { "bind" => "journal open failed" }
     brotli "brotli" { "brotli" => "the data is lost" }
     bup "bup" { "bup" => "hash mismatch" }
@@ -38,7 +38,8 @@ failures! {
     }
     canopydb "canopydb" { "failed-read" => LOST, "short-file" => "smaller than expected" }
     cyrus "cyrus" { "cyrus" => "the key is lost" }
-    diskcache "diskcache" { "diskcache" => LOST }
+    d_engine "d-engine" { "lone-commit" => "was lost" }
+    diskcache "diskcache" { "affected" => LOST }
     dma "dma" { "dma" => "an accepted message is lost" }
     docker_registry "docker-registry" { "docker-registry" => "invalid checksum digest" }
     dovecot "dovecot" { "dovecot" => "the message is lost" }
@@ -68,8 +69,8 @@ failures! {
     kerberos "kerberos" { "load" => "Cannot find master key", "failed-write" => "Principal does not exist" }
     ladybug "ladybug" { "ladybug" => "the WAL file is corrupted" }
     logrotate "logrotate" { "logrotate" => "the log is lost" }
-    lsm "lsm" { "lsm" => LOST }
-    lz4 "lz4" { "lz4" => "the data is lost" }
+    lsm "lsm" { "affected" => LOST }
+    lz4 "lz4" { "affected" => "the data is lost" }
     mbsync "mbsync" { "mbsync" => "incomplete journal entry" }
     minisign "minisign" { "minisign" => "the key is lost" }
     mnesia "mnesia" { "mnesia" => "the record is lost" }
@@ -85,8 +86,8 @@ failures! {
     notmuch "notmuch" { "failed-sync" => "Rev file magic incorrect", "renames" => "the tag is lost" }
     nsd "nsd" { "nsd" => "contains bad header" }
     openldap "openldap" { "openldap" => "the change is lost" }
-    openldap_replication "openldap-replication" { "openldap-replication" => "has skipped an entry" }
-    opensmtpd "opensmtpd" { "opensmtpd" => "an accepted message is lost" }
+    openldap_replication "openldap-replication" { "affected" => "has skipped an entry" }
+    opensmtpd "opensmtpd" { "affected" => "an accepted message is lost" }
     ostree "ostree" { "commit" => "Repository corruption", "prune" => "Repository corruption" }
     perl "perl" { "perl" => "the data is lost" }
     persy "persy" {
@@ -100,21 +101,22 @@ failures! {
         "untrimmed-journal" => "is missing from a later read",
         "leader-changed" => "although its add was refused"
     }
-    qpdf "qpdf" { "qpdf" => "the document is lost" }
+    qpdf "qpdf" { "affected" => "the document is lost" }
     raft_engine "raft-engine" { "raft-engine" => LOST }
     rcs "rcs" { "rcs" => "the archive is lost" }
     redb "redb" { "redb" => "magic number mismatch" }
     rrdtool "rrdtool" { "rrdtool" => "is not an RRD file" }
     rsyslog "rsyslog" { "rsyslog" => "a new message is not forwarded" }
+    skiff "skiff" { "stale-read" => "stale read", "full-restart" => "no write has succeeded" }
     sled "sled" { "failed-read" => LOST, "creation" => "failed to fill whole buffer" }
     softhsm "softhsm" { "softhsm" => "No slot with token" }
     ssh_keygen "ssh-keygen" { "ssh-keygen" => "key: No such file" }
     syslog_ng "syslog-ng" { "syslog-ng" => "a queued message is not sent" }
-    tdb "tdb" { "tdb" => "beyond eof" }
+    tdb "tdb" { "affected" => "beyond eof" }
     tdb_failed_read "tdb-failed-read" { "tdb-failed-read" => "the record is lost" }
-    tkrzw "tkrzw" { "tkrzw" => "NOT_FOUND_ERROR" }
+    tkrzw "tkrzw" { "affected" => "NOT_FOUND_ERROR" }
     turso "turso" { "turso" => "file is not a database" }
-    unqlite "unqlite" { "unqlite" => "Page playback error" }
+    unqlite "unqlite" { "affected" => "Page playback error" }
     vim "vim" { "vim" => "the text is lost" }
     vorbiscomment "vorbiscomment" { "vorbiscomment" => "the audio is lost" }
     xapian "xapian" { "unsynced-rename" => "Block overwritten", "creation" => "DatabaseNotFoundError" }

@@ -6,7 +6,7 @@ start() {
         "serverID $1" 'database mdb' "directory /data/$1" 'suffix o=test' 'rootdn o=test' 'rootpw secret' \
         "syncrepl rid=1 provider=ldap://127.0.0.1:$((3 - $1)) searchbase=o=test" \
         ' type=refreshAndPersist retry="3 +"' 'multiprovider on' \
-        'overlay syncprov' 'syncprov-checkpoint 100 10' >"/tmp/$1"
+        'overlay syncprov' "syncprov-checkpoint ${CHECKPOINT:-100 10}" >"/tmp/$1"
     slapd -d 0 -f "/tmp/$1" -h "ldap://127.0.0.1:$1" &
     sleep 1
 }
