@@ -363,7 +363,7 @@ mod conda {
     #[test]
     #[ignore = "needs micromamba, and builds Tansu"]
     fn tansu() {
-        assert_service("tansu", "in-memory", "✗ history");
+        assert_service("tansu", "in-memory", "UnknownTopicOrPartition");
         sweep(&scenario("services/tansu"), "queue", "1..3", 0);
     }
 
