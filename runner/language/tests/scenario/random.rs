@@ -130,6 +130,9 @@ const LEFT_OUT: &[&str] = &[
     "end",
     "minority",
     "majority",
+    "versions",
+    "rollback",
+    "outage",
 ];
 
 fn spanned<T>(value: T) -> Spanned<T> {
