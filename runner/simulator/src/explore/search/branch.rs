@@ -94,14 +94,23 @@ pub struct Witness {
 
 impl Witness {
     /// Ends the faults of a dense timeline once the `length_ns` that its branch ran are over.
+    ///
+    /// That takes a further fork. The lengths of earlier faults depend on when the quiet period is due, so a
+    /// smaller `quiet-after` in the timeline's own fork would change what has led to the failure.
     pub(super) fn end_dense_faults(&mut self, length_ns: u64) {
-        for fork in self
-            .forks
-            .iter_mut()
-            .filter(|fork| fork.starts_dense_faults())
-        {
-            let own_ns = length_ns.saturating_sub(fork.at_ns).saturating_add(1);
-            fork.quiet_after_ns = fork.quiet_after_ns.map(|ns| ns.min(own_ns));
+        let Some(last) = self.forks.iter().rfind(|fork| fork.faults.is_some()) else {
+            return;
+        };
+        let faults_end_ns = last.at_ns.saturating_add(last.quiet_after_ns.unwrap_or(0));
+        let is_after_all_forks = self.forks.iter().all(|fork| fork.at_ns < length_ns);
+        if last.starts_dense_faults() && is_after_all_forks && length_ns < faults_end_ns {
+            self.forks.push(ForkSpec {
+                at_ns: length_ns,
+                // Only a new seed moves the quiet period.
+                faults: last.faults.map(|seed| seed ^ 1),
+                quiet_after_ns: Some(0),
+                ..ForkSpec::default()
+            });
         }
     }
 
@@ -131,5 +140,40 @@ impl Witness {
             round,
             arm: branch.arm,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dense_timeline_is_cut_short_without_a_change_to_its_past() {
+        let dense = ForkSpec {
+            faults: Some(6),
+            dense: Some(true),
+            quiet_after_ns: Some(100),
+            ..ForkSpec::default()
+        };
+        let forks_after = |length_ns| {
+            let mut witness = Witness {
+                from: crate::explore::tree::ROOT,
+                forks: vec![dense],
+                redraws: Vec::new(),
+                at_ns: length_ns,
+                round: 1,
+                arm: Strategy::Fresh,
+            };
+            witness.end_dense_faults(length_ns);
+            witness.forks
+        };
+        let end = ForkSpec {
+            at_ns: 40,
+            faults: Some(7),
+            quiet_after_ns: Some(0),
+            ..ForkSpec::default()
+        };
+        assert_eq!(forks_after(40), [dense, end]);
+        assert_eq!(forks_after(100), [dense]);
     }
 }
