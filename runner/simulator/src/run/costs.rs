@@ -98,11 +98,14 @@ impl<'a> CostMeter<'a> {
 
     fn describe(&self, node: usize, work: NodeWork) -> GuestWork {
         let spec = &self.plan.nodes[node];
-        let name = spec
-            .workloads
-            .first()
-            .map_or(&spec.name, |it| &it.guest)
-            .clone();
+        let mut guests = Vec::from_iter(spec.workloads.iter().map(|process| &*process.guest));
+        guests.dedup();
+        let name = match guests.first() {
+            None => spec.name.clone(),
+            // Time is measured per node, so it cannot be assigned to one of several servers.
+            Some(_) if self.plan.is_server(node) => guests.join(" + "),
+            Some(&client) => client.to_owned(),
+        };
         match work {
             NodeWork::Command(index) => {
                 let command = &self.plan.suite[index];
