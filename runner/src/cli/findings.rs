@@ -38,24 +38,37 @@ impl FindingsArgs {
             store.suppress(&id, self.reason.as_deref())?;
         }
         let stored = store.list()?;
-        print(&match stored.is_empty() {
-            true => render(
-                &list_findings(&self.dir).or_exit(Exit::Usage)?,
-                self.json,
-                describe_listed,
-            ),
-            false => render(&stored, self.json, describe),
-        });
+        if stored.is_empty() {
+            let listed = list_findings(&self.dir).or_exit(Exit::Usage)?;
+            print(&render(&listed, self.json, describe_runs));
+        } else {
+            print(&render(&stored, self.json, |all| {
+                all.iter().map(describe).collect()
+            }));
+        }
         Ok(Exit::Passed)
     }
 }
 
-fn render<T: serde::Serialize>(findings: &[T], json: bool, describe: fn(&T) -> String) -> String {
+fn render<T: serde::Serialize>(findings: &[T], json: bool, describe: fn(&[T]) -> String) -> String {
     match json {
         true => serde_json::to_string_pretty(findings).unwrap_or_default() + "\n",
         false if findings.is_empty() => "no findings\n".to_owned(),
-        false => findings.iter().map(describe).collect(),
+        false => describe(findings),
     }
+}
+
+/// One entry for each run, however many of its properties have failed.
+fn describe_runs(findings: &[ListedFinding]) -> String {
+    let mut text = String::new();
+    for run in findings.chunk_by(|left, right| left.directory == right.directory) {
+        text += &describe_listed(&run[0]);
+        for ListedFinding { finding, .. } in &run[1..] {
+            let also = format!("also `{}`: {}", finding.property, finding.summary);
+            text += &format!("    {}\n", short_line(&also));
+        }
+    }
+    text
 }
 
 fn describe_listed(ListedFinding { directory, finding }: &ListedFinding) -> String {

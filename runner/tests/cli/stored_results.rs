@@ -124,7 +124,13 @@ fn findings_lists_directories_that_other_commands_take() {
     assert_exit(&dir.run(&["check-fix", "out/findings/001"]), 1, &[]);
     assert_eq!(stdout(&dir.run(&["findings", "out"])), listed);
 
-    fs::write(dir.path("out/findings/001/findings/001.json"), "{").unwrap();
+    let first = dir.path("out/findings/001/findings/001.json");
+    fs::copy(&first, first.with_file_name("002.json")).unwrap();
+    let listed = stdout(&dir.run(&["findings", "out"]));
+    assert_eq!(listed.matches("out/findings/001").count(), 1, "{listed}");
+    assert!(listed.contains("also `never: prints bug`"), "{listed}");
+
+    fs::write(&first, "{").unwrap();
     assert_exit(&dir.run(&["findings", "out"]), 2, &["001.json"]);
 }
 
