@@ -170,19 +170,16 @@ impl Lowerer<'_> {
         modules
     }
 
-    /// Reads the scenario's `suite`, from which packages and kernels come.
-    pub(super) fn suite(&mut self, body: &ScenarioBlock) {
-        let Some(suite) = body.spanned_text("suite") else {
-            return;
-        };
-        match suite_problem(suite.value) {
-            None => self.suite = Some(suite.value.to_owned()),
-            Some(why) => {
-                let title = format!("`{}` is not a valid Debian suite", clip(suite.value));
-                let diag = Diag::error(codes::BAD_VALUE, title).label(suite.span, why);
-                self.push(diag.help("e.g. `suite \"trixie\"` or `suite \"bookworm@2026-12-23\"`"));
-            }
+    /// Reads the `suite` of the scenario or of a guest, unless it is absent or invalid.
+    pub(super) fn suite(&mut self, block: &ScenarioBlock) -> Option<String> {
+        let suite = block.spanned_text("suite")?;
+        if let Some(why) = suite_problem(suite.value) {
+            let title = format!("`{}` is not a valid Debian suite", clip(suite.value));
+            let diag = Diag::error(codes::BAD_VALUE, title).label(suite.span, why);
+            self.push(diag.help("e.g. `suite \"trixie\"` or `suite \"bookworm@2026-12-23\"`"));
+            return None;
         }
+        Some(suite.value.to_owned())
     }
 
     /// Fills in the scenario's suite unless the kernel names its own.

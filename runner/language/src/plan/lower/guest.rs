@@ -166,6 +166,7 @@ impl Lowerer<'_> {
             ("features", "crates", &["crate"]),
             ("sancov", "crates", &["crate"]),
             ("without", "packages", &["packages"]),
+            ("suite", "packages", &["packages"]),
             ("root", "directories, packages and images", trees),
             ("tests", "directories, packages and images", trees),
         ]
@@ -208,7 +209,8 @@ impl Lowerer<'_> {
             let packages = &mut self.origins.packages;
             packages.entry(entry.value.clone()).or_insert(location);
         }
-        let suite = self.suite.iter().map(|suite| format!("@{suite}"));
+        let suite = self.suite(block).or_else(|| self.suite.clone());
+        let suite = suite.iter().map(|suite| format!("@{suite}"));
         let packages: Vec<String> = suite.chain(sorted(entries)).collect();
         match self.files.packages(&packages) {
             Ok(tree) => Some(GuestSource::Packages { packages, tree }),

@@ -64,6 +64,11 @@ impl Lowerer<'_> {
             .map(|(name, packages)| (name.to_owned(), canonical_list(&packages)))
             .collect();
         for (name, packages) in merged {
+            let mut suites = packages.iter().filter_map(|entry| entry.strip_prefix('@'));
+            if let (Some(one), Some(other)) = (suites.next(), suites.next()) {
+                self.reject_mixed_suites(&name, one, other);
+                return;
+            }
             let found = self.files.packages(&packages);
             let Some((guest, span)) = self.guests.get_mut(&name) else {
                 continue;
@@ -83,6 +88,17 @@ impl Lowerer<'_> {
                 }
             }
         }
+    }
+
+    fn reject_mixed_suites(&mut self, guest: &str, one: &str, other: &str) {
+        let Some(&(_, span)) = self.guests.get(guest) else {
+            return;
+        };
+        let title = format!("guests on one node have packages of both `{one}` and `{other}`");
+        let diag = Diag::error(codes::CONFLICTING_KEYS, title)
+            .label(span, "shares its root file system with another guest")
+            .help("give these guests the same `suite`, or separate nodes");
+        self.push(diag);
     }
 }
 
@@ -131,5 +147,32 @@ mod tests {
             [all; 3]
         );
         assert_eq!(packages("alone"), "@trixie nats-server xfsprogs");
+    }
+
+    #[test]
+    fn a_guest_has_its_own_suite_unless_it_shares_a_node() {
+        let load = |nodes: &str| {
+            let text = format!(
+                r#"scenario "a" schema=1 {{
+                    suite "forky"
+                    guest "old" {{ packages "etcd-server"; suite "trixie"; command "etcd" }}
+                    guest "new" {{ packages "etcd-server"; command "etcd" }}
+                    {nodes}
+                }}"#
+            );
+            load_text(&text, ScenarioSyntax::Kdl, "a.kdl", Path::new(""))
+        };
+        let mut separate = load(r#"node "a" { guest "old" }; node "b" { guest "new" }"#);
+        let compiled = compile_all(&mut separate, &NameOnlyResolver);
+        for (guest, suite) in [("old", "@trixie"), ("new", "@forky")] {
+            let GuestSource::Packages { packages, .. } = &compiled[0].plan.guests[guest].program
+            else {
+                panic!("{guest} has no packages");
+            };
+            assert_eq!(*packages, [suite, "etcd-server"]);
+        }
+        let mut shared = load(r#"node "a" { guest "old"; guest "new" }"#);
+        assert!(compile_all(&mut shared, &NameOnlyResolver).is_empty());
+        assert!(format!("{:?}", shared.diags).contains("both `forky` and `trixie`"));
     }
 }

@@ -154,7 +154,7 @@ pub(super) fn lower(
 }
 
 fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -> CompiledPlan {
-    ctx.suite(body);
+    ctx.suite = ctx.suite(body);
     ctx.moves_addresses = body
         .block("tolerates")
         .is_some_and(|it| it.bool("new-addresses"));

@@ -216,6 +216,13 @@ pub static GUEST: SectionDef = SectionDef {
              dependencies that only they need. Absolute paths exclude files and directories.",
             ),
             key(
+                "suite",
+                ValueType::Text,
+                "The Debian suite of this guest's `packages`, instead of the scenario's. Two guests with \
+             different suites can be the versions of an [upgrade](PROMISES.md#further-promises). Guests \
+             that share a node also share a suite.",
+            ),
+            key(
                 "image",
                 ValueType::Path,
                 "An x86-64 [container image](COMPOSE.md#images): an archive, an OCI layout, or a reference \
