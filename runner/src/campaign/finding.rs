@@ -223,6 +223,10 @@ impl FindingCandidate<'_> {
                         .campaign
                         .waiting_for("explaining the failure", || sweep.explain_crash(report));
                 }
+                // A stuck system that keeps retrying can make that run expensive.
+                if !quiet && (self.number == 1 || !self.sweep.deadline.has_passed()) {
+                    sweep.check_late_recovery(report);
+                }
             },
         )?;
         self.annotate(&mut report, minimized);

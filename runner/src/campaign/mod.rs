@@ -50,6 +50,7 @@ mod json_file;
 pub(crate) mod kept_scenario;
 mod known;
 mod known_retry;
+mod late_recovery;
 mod load;
 mod merge;
 mod minimize;

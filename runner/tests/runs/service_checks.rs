@@ -214,6 +214,21 @@ fn a_search_does_not_pass_if_a_service_stays_down_in_some_timeline() {
         .prints("could not be decided");
 }
 
+#[test]
+fn a_finding_says_whether_the_system_recovers_with_more_time() {
+    for (delay, expected) in [
+        (20, "the property holds with a quiet period of 1 min 15 s"),
+        (999, "it still fails: after 1 min 15 s without faults"),
+    ] {
+        let script = format!("mkdir /data/lock || sleep {delay}; sync; touch /tmp/up; sleep 999");
+        let more =
+            r#"faults { at "1s" { kill n1 restart-after="1ms" }; quiet "10s" }; explore rounds=1"#;
+        supervise_with("always", "12s", &script, more)
+            .exits(PROPERTY_FAILED)
+            .prints(expected);
+    }
+}
+
 /// Runs a program that has no probe for 13 s after a `fault`.
 fn without_probe(script: &str, restart: &str, fault: &str) -> RunResult {
     let scenario = format!(
