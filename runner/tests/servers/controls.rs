@@ -26,6 +26,7 @@ controls! {
     d_engine "d-engine" { "known-followers" }
     diskcache "diskcache" { "before-removal" }
     dqlite "dqlite" { "leader-only" }
+    dramatiq "dramatiq" { "new-workers" }
     fjall "fjall" { "whole-pages" }
     galera "galera" { "synced-joiner" }
     garage_read_repair "garage-read-repair" { "nearest-replica" }
@@ -38,6 +39,8 @@ controls! {
     persy "persy" { "no-pages" }
     pysyncobj "pysyncobj" { "old-dump", "guarded-commit", "unknown-outcome" }
     qpdf "qpdf" { "failed-rename" }
+    r_nacos "r-nacos" { "follower" }
+    r_nacos_log "r-nacos-log" { "no-boundary" }
     seaweedfs "seaweedfs" { "late-reply" }
     skiff "skiff" { "short-partition", "one-follower" }
     tansu "tansu" { "one-connection" }

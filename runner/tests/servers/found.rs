@@ -44,6 +44,7 @@ failures! {
     docker_registry "docker-registry" { "docker-registry" => "invalid checksum digest" }
     dovecot "dovecot" { "dovecot" => "the message is lost" }
     dqlite "dqlite" { "repeated-write" => "is not linearizable" }
+    dramatiq "dramatiq" { "lost-reply" => "accepted jobs have not run" }
     etcd_first_start "etcd-first-start" { "etcd-first-start" => "is not ready" }
     exiv2 "exiv2" { "exiv2" => "the image is lost" }
     fish "fish" { "wrong-sync" => "the variable is lost", "failed-read" => "the variable is lost" }
@@ -102,6 +103,8 @@ failures! {
         "leader-changed" => "although its add was refused"
     }
     qpdf "qpdf" { "affected" => "the document is lost" }
+    r_nacos "r-nacos" { "ignored-error" => "was lost" }
+    r_nacos_log "r-nacos-log" { "boundary" => "was lost, and" }
     raft_engine "raft-engine" { "raft-engine" => LOST }
     rcs "rcs" { "rcs" => "the archive is lost" }
     redb "redb" { "redb" => "magic number mismatch" }
