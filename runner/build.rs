@@ -11,8 +11,10 @@ mod source_hash;
 const PROGRAM: &[&str] = &[
     "src",
     "artifact/src",
+    "checkers/src",
     "judge/src",
     "language/src",
+    "outcome/src",
     "simulator/src",
     "../sdk/protocol/src",
     "../vmm/src",

@@ -59,6 +59,7 @@ mod crash_test;
 pub mod dashboard;
 pub mod debug;
 pub mod doctor;
+pub mod explore;
 mod export;
 pub mod filter;
 mod input_dir;
@@ -76,9 +77,7 @@ pub mod run {
 pub use chaosrun_artifact as artifact;
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};
-pub use chaosrun_simulator::{
-    allocator, crash_report, executor, explore, guest_exec, host_memory, replay,
-};
+pub use chaosrun_simulator::{allocator, crash_report, executor, guest_exec, host_memory, replay};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

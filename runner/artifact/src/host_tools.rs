@@ -13,7 +13,7 @@ use crate::error::ArtifactError;
 use crate::packages;
 use crate::process::{LIBRARIES, command_in};
 use crate::store::ArtifactStore;
-use chaosrun_judge::outcome::text::shell_line;
+use chaosrun_outcome::outcome::text::shell_line;
 
 /// The tree of the named packages, fetched if the cache does not have it.
 pub(super) fn fetch(store: &ArtifactStore, names: &[&str]) -> Result<PathBuf, ArtifactError> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::heartbeat::Heartbeat;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use chaosrun_judge::outcome::text::{inert, short_line};
+use chaosrun_outcome::outcome::text::{inert, short_line};
 
 /// How to display progress. It always goes to stderr, so that stdout stays machine-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

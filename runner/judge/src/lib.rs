@@ -1,7 +1,7 @@
 //! Property checkers and report writers for chaosrun.
 //!
-//! The crate has two independent halves. They share only a data model, neither imports the other,
-//! and neither depends on the VMM.
+//! The checkers and the writers share only a data model, and neither depends on the VMM. The model and the
+//! checkers are re-exported from `chaosrun-outcome` and `chaosrun-checkers`.
 //!
 //! | module | role | entry points |
 //! |---|---|---|
@@ -53,7 +53,10 @@
 //! ```
 
 mod compat;
-pub mod outcome;
-pub mod property;
 pub mod report;
+#[cfg(test)]
+mod sample;
 pub mod schema;
+
+pub use chaosrun_checkers::property;
+pub use chaosrun_outcome::outcome;

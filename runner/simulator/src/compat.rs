@@ -2,35 +2,20 @@
 
 #![allow(deprecated, missing_docs)]
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
 use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_compat::aliases;
-use chaosrun_judge::outcome::RunEvent;
 use chaosrun_judge::outcome::event::InjectedFault;
 use chaosrun_judge::property::CheckResult;
 use chaosrun_judge::property::observation::InitObservation;
 use chaosrun_language::plan::Plan;
-use chaosrun_language::plan::model::{ExploreMode, SearchGoal};
 use chaosrun_language::scenario::vocab::FaultKind;
 use chaosrun_protocol::control::TestCommands;
-use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::machine::{BreakpointHit, BreakpointSet, Machine, StateHash};
 use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use chaosrun_vmm::world::{InFlightInfo, World, WorldError, WorldSnapshot};
 
 use crate::crash_report::ActiveRunGuard;
-use crate::executor::{
-    AssertionCounts, BatchObserver, BranchExecutor, ClusterSpec, ExecutorError, RunTask, StopCheck,
-    TaskError,
-};
-use crate::explore::burst::CrashBurst;
-use crate::explore::driver::{RoundCallback, drive_search};
-use crate::explore::minimize::Minimized;
-use crate::explore::reproducer::{Reproducer, ScheduledFault};
-use crate::explore::search::{Corpus, Search};
-use crate::explore::strategy::Strategy;
+use crate::executor::{AssertionCounts, BatchObserver, RunTask};
 use crate::guest_exec::{AddressSpaceMarker, CommandOutput};
 use crate::replay::ReplayTimeline;
 use crate::replay::compare::{MachineRunDifference, ReplayResult};
@@ -43,66 +28,6 @@ use crate::run::{
 };
 
 aliases! {
-    mod explore {
-        mod arm {
-            use explore::strategy::Strategy as Arm;
-            use explore::strategy::StrategyBandit as Arms;
-            type Tried = explore::strategy::StrategyStats;
-        }
-        mod assertions {
-            type Assertions = executor::AssertionCounts;
-        }
-        mod ground {
-            pub use crate::compat::Ground;
-            use executor::ExecutorError as Trouble;
-            type Between<'a> = explore::driver::RoundCallback;
-            type Source<'a> = executor::ClusterSpec;
-            type Stop<'a> = executor::StopCheck;
-        }
-        mod saved {
-            use explore::checkpoint::CheckpointError as SavedError;
-            type Saved = explore::checkpoint::SearchCheckpoint;
-            const NAME: &str = explore::checkpoint::FILE_NAME;
-            fn hash_of(plan: &Plan) -> String = explore::checkpoint::plan_hash;
-        }
-        mod trials {
-            type Trial = executor::TrialRequest;
-            type Trials = executor::TrialExecutor;
-            type Tried = executor::TrialBatchResult;
-        }
-        mod tries {
-            type Tries = explore::minimize_stats::MinimizeStats;
-        }
-        mod written {
-            type Cue = explore::reproducer::ReproducerTrigger;
-            type Difference = explore::reproducer::Reproducer;
-            type Step = explore::reproducer::ScheduledFault;
-            fn scenario(
-                name: &str, comment: &str, plan: &Plan, original: &Path, dir: &Path, reproducer: &Reproducer,
-            ) -> String = explore::reproducer::scenario_text;
-        }
-    }
-    mod explore_burst {
-        type Burst = explore::burst::CrashBurst;
-    }
-    mod explore_minimize {
-        use explore::minimize::BatchOutcome as First;
-        type Shows<'a, E> = explore::minimize::CandidateTester;
-        type Smallest = explore::minimize::Minimized;
-    }
-    mod explore_search {
-        type Branch = explore::search::PlannedBranch;
-        type Found = explore::search::PropertyViolations;
-        type Gaps = explore::search::InconclusiveBranches;
-        type Round = explore::search::RoundStats;
-        type Settings = explore::search::SearchSettings;
-        type Shown = executor::BranchSummary;
-    }
-    mod explore_tree {
-        type MomentId = explore::tree::TreeNodeId;
-        type Place = explore::tree::TreeNode;
-        type Tree = explore::tree::SearchTree;
-    }
     mod run {
         use run::DecisionKind as Decided;
         use run::NoopObserver as Unwatched;
@@ -219,15 +144,6 @@ aliases! {
         ) -> Result<BranchOutcome<'a>, RunError> = run_branch_with_forks;
         fn sights(&self) -> ObservedState = observed_state;
     }
-    impl Corpus {
-        fn ways(&self) -> usize = edge_count;
-        fn furthest(&self) -> impl Iterator<Item = (&SearchGoal, Option<i64>)> = goal_progress;
-        fn news_per_mille(&self) -> u64 = novelty_per_mille;
-    }
-    impl CrashBurst {
-        fn of(faults: &[ScheduledFault], at_ns: u64) -> Option<Self> = before_failure;
-        fn among(self, events: &[RunEvent], ready_ns: u64) -> Self = with_events;
-    }
     impl FaultInjector<'_> {
         fn unflushed(&mut self, now: u64, node: usize, unflushed: u64) = on_unflushed;
         fn news(&mut self, now: u64, node: usize, name: &str) = on_activity;
@@ -248,9 +164,6 @@ aliases! {
     }
     impl<E> MachineRunDifference<E> {
         fn clause(&self, ending: impl Fn(&E) -> String) -> String = describe;
-    }
-    impl Minimized {
-        fn kinds(&self) -> BTreeSet<String> = fault_kinds;
     }
     impl RandomDecision {
         const fn instead(&self, other: u64) -> u64 = alternative;
@@ -284,66 +197,6 @@ aliases! {
     }
     impl RunOutcome {
         fn unjudged(&self, plan: &Plan) -> Option<String> = inconclusive_reason;
-    }
-    impl ScheduledFault {
-        fn of(outcome: &RunOutcome) -> Vec<Self> = from_outcome;
-    }
-    impl Strategy {
-        fn of(mode: ExploreMode, plan: &Plan) -> Vec<Self> = for_mode;
-    }
-}
-
-/// A [`BranchExecutor`] together with the loop that drives a search on it.
-// Only its alias is hidden: rustdoc omits the auto traits of a hidden type, which fails semver checks.
-#[deprecated(note = "use `executor::BranchExecutor` and `explore::driver::drive_search`")]
-pub struct Ground<'a> {
-    executor: BranchExecutor<'a>,
-    cache_misses: u64,
-    pub span_ns: (u64, u64),
-    pub sights: ObservedState,
-    pub coverage: Vec<EdgeHit>,
-}
-
-const _: () = {
-    const fn has_released_auto_traits<T: Send + Unpin>() {}
-    has_released_auto_traits::<Ground<'static>>();
-};
-
-impl<'a> Ground<'a> {
-    pub fn new(
-        source: ClusterSpec<'a>,
-        jobs: usize,
-        memory: u64,
-        stop: StopCheck<'_>,
-    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
-        Ok(
-            BranchExecutor::new(source, jobs, memory, stop)?.map(|executor| {
-                let root = executor.root().clone();
-                Self {
-                    executor,
-                    cache_misses: 0,
-                    span_ns: (root.ready_ns, root.end_ns),
-                    sights: root.observed,
-                    coverage: root.coverage,
-                }
-            }),
-        )
-    }
-
-    #[must_use]
-    pub const fn derived(&self) -> u64 {
-        self.cache_misses
-    }
-
-    pub fn search(
-        &mut self,
-        search: &mut Search,
-        between: RoundCallback<'_>,
-        stop: StopCheck<'_>,
-    ) -> Result<String, TaskError> {
-        let ended = drive_search(search, &mut self.executor, between, stop);
-        self.cache_misses = self.executor.cache_misses();
-        ended
     }
 }
 

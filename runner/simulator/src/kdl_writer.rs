@@ -159,7 +159,7 @@ impl fmt::Display for NodeBuilder {
 }
 
 /// The text of one argument, or of one property if it has a `key`.
-pub(crate) fn entry_text(key: Option<&str>, value: &str) -> String {
+pub fn entry_text(key: Option<&str>, value: &str) -> String {
     let mut entry = KdlEntry::new(value);
     entry.set_name(key);
     quoted(entry).to_string().trim_start().to_owned()
@@ -211,7 +211,7 @@ pub(crate) fn role_selector(fault: &InjectedFault) -> Option<String> {
 }
 
 /// Converts a recorded fault to its scenario declaration, with every random choice made explicit.
-pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
+pub fn fault(fault: &InjectedFault) -> NodeBuilder {
     /// Details that become child nodes, or that only describe the fault's effect.
     const NOT_PROPERTIES: [&str; 10] = [
         "by_role",

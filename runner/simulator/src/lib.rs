@@ -1,5 +1,5 @@
-//! The part of chaosrun that works while guests run: the run loop, the fault injector, the executor and the
-//! search. It is a crate of its own so that it can be optimized without the rest.
+//! The part of chaosrun that works while guests run: the run loop, the fault injector and the executor.
+//! It is a crate of its own so that it can be optimized without the rest.
 //!
 //! Use these modules through the crate `chaosrun`, which re-exports them.
 
@@ -8,12 +8,12 @@ mod atomic_file;
 mod compat;
 pub mod crash_report;
 pub mod executor;
-pub mod explore;
 pub mod guest_exec;
 pub mod host_memory;
 #[doc(hidden)]
 pub mod internal;
-mod kdl_writer;
+#[doc(hidden)]
+pub mod kdl_writer;
 pub mod replay;
 pub mod run;
 mod shard;

@@ -15,10 +15,7 @@ pub fn require(condition: bool, problem: &str) -> io::Result<()> {
 }
 
 /// Fails if the sum of `counts` is one that no search reaches. `unit` names what they count.
-pub(crate) fn require_plausible(
-    unit: &str,
-    counts: impl IntoIterator<Item = u64>,
-) -> io::Result<()> {
+pub fn require_plausible(unit: &str, counts: impl IntoIterator<Item = u64>) -> io::Result<()> {
     let total = counts.into_iter().fold(0, u64::saturating_add);
     require(
         total <= MAX_COUNT,

@@ -6,10 +6,7 @@ use std::error::Error;
 use std::io;
 use std::path::Path;
 
-use chaosrun_simulator::internal::{
-    EpochExecutor, EpochReport, EpochRequest, EpochResult, EpochSchedule, IslandProgress,
-    IslandState, Portfolio, pack, unpack,
-};
+use chaosrun_simulator::internal::{pack, unpack};
 use serde_bytes::ByteBuf;
 use serde_json::value::RawValue;
 use serde_json::{from_str, to_string};
@@ -21,6 +18,10 @@ use crate::executor::{
     BranchExecutor, BranchRequest, BranchResult, ClusterSpec, Executor, RootState, RunExecutor,
     RunRequest, StopCheck, TrialExecutor, execute_all,
 };
+use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
+use crate::explore::islands::schedule::{EpochSchedule, IslandProgress};
+use crate::explore::search::exchange::EpochReport;
+use crate::explore::search::portfolio::Portfolio;
 use crate::explore::search::{Search, SearchSettings};
 use crate::outcome::model::RunReport;
 use crate::plan::Plan;

@@ -10,7 +10,7 @@ mod islands;
 mod reporter;
 mod session;
 
-use chaosrun_simulator::internal::{MAX_ISLANDS, is_shortage};
+use chaosrun_simulator::internal::is_shortage;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -32,6 +32,7 @@ use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::executor::TaskError;
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::checkpoint::{self, SearchCheckpoint};
+use crate::explore::islands::MAX_ISLANDS;
 use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chaosrun_simulator::internal::MAX_ISLANDS;
 use clap::builder::PossibleValuesParser;
 
 use super::run::CommonRunArgs;
@@ -12,6 +11,7 @@ use super::suite::SuiteArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::{ResumeOptions, RunOptions, SearchOptions};
 use crate::explore::UNLIMITED_ROUNDS;
+use crate::explore::islands::MAX_ISLANDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
 /// Ten years.

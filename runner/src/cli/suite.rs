@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::{NodeBuilder, relative_path};
+use chaosrun_simulator::internal::NodeBuilder;
 use clap::ValueEnum;
 use miette::Diagnostic;
 use thiserror::Error;
@@ -13,6 +13,7 @@ use super::{Exit, Failure, OrExit, files};
 use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::boot::MachineEngine;
 use crate::campaign::kept_scenario::OPTIONS_HEADER;
+use crate::explore::reproducer::relative_path;
 use crate::input_dir::{InputDir, input_name};
 use crate::scenario::load_found;
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::ALL;
-use crate::outcome::sample;
+use crate::sample;
 
 fn validator(name: &str) -> jsonschema::Validator {
     let schema = ALL.iter().find(|schema| schema.name == name);

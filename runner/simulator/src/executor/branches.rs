@@ -137,7 +137,8 @@ impl<'a> BranchExecutor<'a> {
     }
 
     /// Divides the workers among at most `parts` executors, which share the snapshot cache.
-    pub(crate) fn split(mut self, parts: usize) -> Vec<Self> {
+    #[doc(hidden)]
+    pub fn split(mut self, parts: usize) -> Vec<Self> {
         let parts = parts.clamp(1, self.runners.len());
         let part = |left| Self {
             spec: self.spec,

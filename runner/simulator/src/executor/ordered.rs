@@ -14,7 +14,7 @@ use crate::run::RunProgress;
 
 /// Runs `executor` in the background while `client` uses the queue on the calling thread. When `client`
 /// returns, waiting requests are dropped and running ones are cancelled.
-pub(crate) fn with_ordered_queue<R: Request, T>(
+pub fn with_ordered_queue<R: Request, T>(
     executor: &mut dyn Executor<R>,
     stop: StopCheck<'_>,
     client: impl FnOnce(&OrderedQueue<'_, R>) -> T,
@@ -46,7 +46,7 @@ pub(crate) fn with_ordered_queue<R: Request, T>(
 }
 
 /// The queue between the client of [`with_ordered_queue`] and the executor.
-pub(crate) struct OrderedQueue<'a, R: Request> {
+pub struct OrderedQueue<'a, R: Request> {
     state: Mutex<QueueState<R>>,
     has_request: Condvar,
     has_response: Condvar,

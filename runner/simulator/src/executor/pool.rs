@@ -101,9 +101,7 @@ fn work<Req, W: Worker<Req>>(
 
 /// Converts a panic into an error, so that a bug in one run or branch does not discard the results
 /// of the others. After a panic, the state that `attempt` used must not be reused.
-pub(crate) fn catch_panic<T, E: From<TaskError>>(
-    attempt: impl FnOnce() -> Result<T, E>,
-) -> Result<T, E> {
+pub fn catch_panic<T, E: From<TaskError>>(attempt: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -148,9 +146,8 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::executor::{
-        Executor, ExecutorError, Request, Response, execute_all, with_ordered_queue,
-    };
+    use crate::executor::ordered::with_ordered_queue;
+    use crate::executor::{Executor, ExecutorError, Request, Response, execute_all};
 
     #[derive(Clone, Serialize, Deserialize)]
     struct Echo(u32);

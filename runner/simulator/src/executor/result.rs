@@ -56,19 +56,24 @@ pub struct BranchResult {
     pub peaks: Vec<PeakState>,
     /// What is known about each of the summary's failures.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) causes: BTreeMap<String, ObservedFailure>,
+    #[doc(hidden)]
+    pub causes: BTreeMap<String, ObservedFailure>,
     /// The edges hit before the timeline's first fault, if the request observed edges.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) faultless_edges: Vec<u32>,
+    #[doc(hidden)]
+    pub faultless_edges: Vec<u32>,
     /// In an exhaustive search, the ways in which it changed something outside the mounted disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) outside_routes: Vec<u64>,
+    #[doc(hidden)]
+    pub outside_routes: Vec<u64>,
     /// Whether the cluster was ready before the crash that the request put into its start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) missed_start_crash: bool,
+    #[doc(hidden)]
+    pub missed_start_crash: bool,
     /// The most threads that a server had at once, if the request asked for call sites. Zero if unknown.
     #[serde(default)]
-    pub(crate) most_threads: u64,
+    #[doc(hidden)]
+    pub most_threads: u64,
 }
 
 /// The feedback that a search receives from one branch.

@@ -23,7 +23,8 @@ const LATER_FLUSHES: u32 = 6;
 const FIRST_READS: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CallContext {
+#[doc(hidden)]
+pub struct CallContext {
     /// It has 15 bits.
     pub hash: u16,
     /// How many of the faults there are errors. They come last.
@@ -33,7 +34,8 @@ pub(crate) struct CallContext {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum ContextClass {
+#[doc(hidden)]
+pub enum ContextClass {
     First,
     Later,
     Recovery,

@@ -17,7 +17,7 @@ use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
 
 /// The limit on the sites of one branch. Guests can have any number.
-pub(crate) const MAX_SITES: usize = 2_000;
+pub const MAX_SITES: usize = 2_000;
 /// A transition's call is one of this many after it.
 const MAX_CALLS_LATER: u64 = 16;
 
@@ -36,23 +36,28 @@ pub struct SiteVisit {
     pub transition: Option<u32>,
     /// Whether the call's file is outside the node's mounted disks, where durable state is expected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_peripheral: bool,
+    #[doc(hidden)]
+    pub is_peripheral: bool,
     /// Set in an exhaustive search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) context: Option<CallContext>,
+    #[doc(hidden)]
+    pub context: Option<CallContext>,
 }
 
 impl SiteVisit {
-    pub(crate) fn key(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn key(&self) -> u64 {
         visit_key(&self.event, self.transition, self.context)
     }
 
-    pub(crate) fn is_edge(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_edge(&self) -> bool {
         self.event.call.kind == CallKind::Edge
     }
 
     /// Checks a deserialized visit from a timeline that ends at `end_ns`.
-    pub(crate) fn validate(&self, end_ns: u64) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn validate(&self, end_ns: u64) -> io::Result<()> {
         require(self.probes > 0, "a call site has no faults to try")?;
         require(
             self.event.time.as_nanos() <= end_ns,

@@ -9,7 +9,8 @@ use crate::outcome::signature::FailureSignature;
 
 /// A fault that a search injected at a call site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProbedSite {
+#[doc(hidden)]
+pub struct ProbedSite {
     /// The kind of fault.
     pub fault: String,
     /// The role of the call's file, or its port.
@@ -18,7 +19,8 @@ pub(crate) struct ProbedSite {
 
 /// A violation, with the faults that preceded it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ObservedFailure {
+#[doc(hidden)]
+pub struct ObservedFailure {
     pub symptom: String,
     /// The kinds of all those faults.
     pub faults: BTreeSet<String>,

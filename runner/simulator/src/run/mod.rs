@@ -12,8 +12,8 @@
 
 mod activity;
 mod branch;
-mod call_contexts;
-mod call_sites;
+pub(crate) mod call_contexts;
+pub(crate) mod call_sites;
 mod canary;
 pub mod cluster;
 mod collect;
@@ -36,11 +36,9 @@ mod peaks;
 mod simulation;
 pub mod snapshot;
 pub(crate) mod suspects;
-mod tape_policy;
+pub(crate) mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
-pub(crate) use call_contexts::ContextClass;
-pub(crate) use call_sites::MAX_SITES as MAX_BRANCH_SITES;
 pub use call_sites::SiteVisit;
 pub use collect::CollectedFile;
 pub use decisions::{DecisionKind, RandomDecision};
@@ -55,7 +53,6 @@ pub use snapshot::{
     BranchSnapshot, CachedStart, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun,
     load_ready_snapshot,
 };
-pub(crate) use tape_policy::SiteProbe;
 
 pub(crate) use simulation::Simulation;
 pub(crate) use tape_policy::TapePolicy;

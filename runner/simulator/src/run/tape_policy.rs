@@ -13,7 +13,8 @@ const EDGE_PHASE: u32 = 1_000;
 
 /// A fault at the next call of a node at a site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SiteProbe {
+#[doc(hidden)]
+pub struct SiteProbe {
     pub node: usize,
     pub site: u32,
     pub phase: CallPhase,
@@ -32,7 +33,8 @@ pub(super) const fn phase_number(phase: CallPhase) -> u32 {
 }
 
 /// Access to the search policy of a [`Tape`].
-pub(crate) trait TapePolicy {
+#[doc(hidden)]
+pub trait TapePolicy {
     /// Whether the fault injector draws faults in storms (correlated bursts) instead of independently.
     fn storms_enabled(&self) -> bool;
 

@@ -5,9 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use chaosrun_simulator::internal::{
-    EpochReport, EpochRequest, EpochResult, MAX_CAPTURE_BYTES, pack, require, unpack,
-};
+use chaosrun_simulator::internal::{MAX_CAPTURE_BYTES, pack, require, unpack};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
@@ -17,6 +15,8 @@ use crate::campaign::output::capture_names;
 use crate::executor::{
     BranchRequest, BranchResult, ExecutorError, Request, RunRequest, TrialRequest,
 };
+use crate::explore::islands::epoch::{EpochRequest, EpochResult};
+use crate::explore::search::exchange::EpochReport;
 use crate::plan::Plan;
 use crate::run::{RunEndReason, RunOutcome};
 

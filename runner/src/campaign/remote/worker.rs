@@ -9,7 +9,7 @@ use chaosrun_distributed::{
     ArtifactId, DistributedError, JobLease, ServerOptions, WorkerClient, WorkerClientOptions,
 };
 use chaosrun_sandbox::SandboxPolicy;
-use chaosrun_simulator::internal::{EpochExecutor, concurrent_runs, lock, unpack};
+use chaosrun_simulator::internal::{concurrent_runs, lock, unpack};
 use chaosrun_vmm::world::BootCache;
 use tempfile::TempDir;
 
@@ -22,6 +22,7 @@ use crate::executor::{
     BranchExecutor, CacheHint, ClusterSpec, Executor, RequestQueue, Response, RunExecutor,
     TrialExecutor,
 };
+use crate::explore::islands::epoch::EpochExecutor;
 use crate::host_memory::snapshot_budget;
 use crate::outcome::text::short_line;
 use crate::plan::Plan;

@@ -8,10 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use chaosrun_simulator::internal::{
-    EXCHANGE_LAG, EpochId, EpochReport, EpochRequest, EpochResult, EpochSchedule, IslandProgress,
-    IslandState, lock,
-};
+use chaosrun_simulator::internal::lock;
 use serde_bytes::ByteBuf;
 
 use crate::campaign::error::Classify;
@@ -21,6 +18,9 @@ use crate::campaign::remote::codec::{frame, unframe};
 use crate::campaign::site::JobSite;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, ErrorClass};
+use crate::explore::islands::epoch::{EpochRequest, EpochResult, IslandState};
+use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
+use crate::explore::search::exchange::EpochReport;
 
 use crate::executor::{Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck};
 use crate::explore::driver::RoundCallback;

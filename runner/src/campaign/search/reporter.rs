@@ -1,8 +1,6 @@
 //! Turns the failures that a search has recorded into numbered findings: unminimized while the search runs,
 //! and minimized once it has stopped.
 
-use chaosrun_simulator::internal::FailureCandidate;
-
 use super::budget::SearchBudget;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
@@ -12,6 +10,7 @@ use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::minimize::Minimized;
+use crate::explore::search::failures::FailureCandidate;
 use crate::explore::search::{Search, Witness};
 use crate::outcome::TriggeringCall;
 use crate::outcome::model::RunReport;

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chaosrun_protocol::port::COVERAGE_KERNEL;
-use chaosrun_simulator::internal::{EpochExecutor, IslandProgress, Portfolio, drive_observed};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 
@@ -23,6 +22,10 @@ use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::driver::RoundCallback;
+use crate::explore::driver::drive_observed;
+use crate::explore::islands::epoch::EpochExecutor;
+use crate::explore::islands::schedule::IslandProgress;
+use crate::explore::search::portfolio::Portfolio;
 use crate::explore::search::{Search, SearchSettings};
 use crate::explore::strategy::Strategy;
 use crate::host_memory::snapshot_budget;

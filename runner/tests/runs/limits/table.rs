@@ -323,7 +323,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "a console line that patterns see whole",
-        "judge/src/property/lines.rs",
+        "checkers/src/property/lines.rs",
         "MAX_JOINED_BYTES",
     ),
     (
@@ -388,47 +388,47 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "distinct assertions",
-        "judge/src/property/assertions.rs",
+        "checkers/src/property/assertions.rs",
         "MAX_ASSERTIONS",
     ),
     (
         "operations in a history",
-        "judge/src/property/history.rs",
+        "checkers/src/property/history.rs",
         "MAX_OPERATIONS",
     ),
     (
         "size of a history",
-        "judge/src/property/history.rs",
+        "checkers/src/property/history.rs",
         "MAX_BYTES",
     ),
     (
         "steps to order the operations on one key",
-        "judge/src/property/linearizable/mod.rs",
+        "checkers/src/property/linearizable/mod.rs",
         "MAX_STEPS",
     ),
     (
         "a number in an EDN history",
-        "judge/src/property/history_file/edn.rs",
+        "checkers/src/property/history_file/edn.rs",
         "MAX_NUMBER_BYTES",
     ),
     (
         "histories, or kinds of operation in one, that a verdict counts",
-        "judge/src/outcome/exercise.rs",
+        "outcome/src/outcome/exercise.rs",
         "MAX_NAMES",
     ),
     (
         "size of a history file",
-        "judge/src/property/history_file/mod.rs",
+        "checkers/src/property/history_file/mod.rs",
         "MAX_FILE_BYTES",
     ),
     (
         "dependencies on writes of unknown order, beyond 8 per step",
-        "judge/src/property/transactions/anomalies.rs",
+        "checkers/src/property/transactions/anomalies.rs",
         "MAX_TAIL_EDGES",
     ),
     (
         "cases of a uniqueness property",
-        "judge/src/property/unique.rs",
+        "checkers/src/property/unique.rs",
         "MAX_GROUPS",
     ),
     (

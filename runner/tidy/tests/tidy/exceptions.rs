@@ -11,7 +11,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
         rule: "words",
         what: concat!("art", "efact"),
         paths: &[
-            "judge/src/outcome/model.rs",
+            "outcome/src/outcome/model.rs",
             "judge/tests/snapshots",
             "language/src/plan/model.rs",
             "tests/released",
@@ -35,7 +35,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
         rule: "machine_models",
         what: "model",
         paths: &[
-            "judge/src/property/sample.rs",
+            "checkers/src/property/sample.rs",
             "vmm/src/devices/lapic/mod.rs",
         ],
         why: "these are a history's model and the APIC's destination model",

@@ -36,12 +36,25 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "chaosrun-outcome",
+        &["chaosrun-compat", "chaosrun-language", "chaosrun-protocol"],
+    ),
+    (
+        "chaosrun-checkers",
+        &[
+            "chaosrun-compat",
+            "chaosrun-language",
+            "chaosrun-outcome",
+            "chaosrun-protocol",
+        ],
+    ),
+    (
         "chaosrun-judge",
         &[
-            "chaosrun-language",
-            "chaosrun-chance",
+            "chaosrun-checkers",
             "chaosrun-compat",
-            "chaosrun-protocol",
+            "chaosrun-language",
+            "chaosrun-outcome",
         ],
     ),
     (
@@ -49,7 +62,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-compat",
             "chaosrun-registry",
-            "chaosrun-judge",
+            "chaosrun-outcome",
             "chaosrun-language",
             "chaosrun-vmm",
             "chaosrun-protocol",
@@ -140,16 +153,16 @@ pub const MODULES: &[(&str, &str)] = &[
          ram disk devices trace engine machine world",
     ),
     ("runner/language/src", "scenario plan schema"),
-    // Checkers and report writers must not use each other, so both orders have to hold.
-    ("runner/judge/src", "outcome property report schema"),
-    ("runner/judge/src", "outcome report property schema"),
+    ("runner/checkers/src", "property"),
+    ("runner/judge/src", "report schema"),
+    ("runner/outcome/src", "outcome"),
     (
         "runner/simulator/src",
-        "allocator crash_report kdl_writer guest_exec host_memory run replay executor explore",
+        "allocator crash_report kdl_writer guest_exec host_memory run replay executor",
     ),
     (
         "runner/src",
-        "starter input_dir crash_test filter recording export debug dashboard doctor campaign boot cli",
+        "explore starter input_dir crash_test filter recording export debug dashboard doctor campaign boot cli",
     ),
     (
         "runner/src/campaign",

@@ -16,7 +16,9 @@ const READERS: &[&str] = &[
     "runner/src",
     "runner/simulator/src",
     "runner/artifact/src",
+    "runner/checkers/src",
     "runner/judge/src",
+    "runner/outcome/src",
 ];
 
 /// A named field of a type that is part of the plan's schema.

@@ -107,7 +107,8 @@ pub(super) fn commands(report: &RunReport, dir: &Path) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::{FileLocation, ReportAttachment, sample};
+    use crate::outcome::{FileLocation, ReportAttachment};
+    use crate::sample;
 
     #[test]
     fn an_excerpt_surrounds_an_existing_line_of_a_loaded_file() {

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::model::{ReportAttachment, ReportDocument};
-use crate::outcome::sample;
 use crate::report::events::EventWriter;
+use crate::sample;
 
 use super::{MAX_BYTES, MAX_MARKS, SCRIPT, STYLE, write};
 

@@ -101,7 +101,7 @@ pub(super) fn excerpt(bytes: &[u8], start: usize, length: usize) -> String {
 mod tests {
     use super::*;
     use crate::outcome::model::Evidence;
-    use crate::outcome::sample;
+    use crate::sample;
 
     #[test]
     fn only_distinctive_words_are_followed() {

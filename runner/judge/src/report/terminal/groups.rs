@@ -157,8 +157,9 @@ pub(super) fn other_findings(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::{ReportDocument, sample};
+    use crate::outcome::ReportDocument;
     use crate::report::{plain, terminal};
+    use crate::sample;
 
     fn sweep(seeds: u32) -> ReportDocument {
         let run = |seed: u32| {

@@ -7,8 +7,8 @@ use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::outcome::model::ReportDocument;
-use crate::outcome::sample;
 use crate::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions, to_string};
+use crate::sample;
 
 /// The schema's rules for one element.
 struct ElementRule {

@@ -10,8 +10,11 @@ use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::model::{
     Evidence, FileLocation, ReportAttachment, ReportDocument, TimelinePoint,
 };
-use crate::outcome::sample;
-use crate::outcome::text::strategy::{assert_inert, seeded, text};
+use crate::sample;
+use strategy::{assert_inert, seeded, text};
+
+#[path = "../../../../outcome/src/outcome/text/strategy.rs"]
+mod strategy;
 use crate::report::terminal::{self, TerminalStyle};
 use crate::report::triage::TriageReport;
 use crate::report::{github, html, junit, plain};

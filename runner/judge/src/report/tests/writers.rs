@@ -1,9 +1,9 @@
 //! Snapshot tests of each report format, and tests with hostile text.
 
 use crate::outcome::model::{FileLocation, ReportDocument};
-use crate::outcome::sample;
 use crate::report::terminal::TerminalStyle;
 use crate::report::{ctrf, events, github, json, junit, plain, terminal};
+use crate::sample;
 
 /// Asserts an insta snapshot stored in the crate's `tests/snapshots`.
 macro_rules! assert_report_snapshot {

@@ -19,7 +19,7 @@ use crate::plan::fault::{
 use crate::plan::model::DiskSpec;
 
 /// A trap that is armed this long before a call catches that call and no earlier one.
-pub(crate) const ARM_AHEAD_NS: u64 = 50;
+pub const ARM_AHEAD_NS: u64 = 50;
 /// How long a thread is held so that init can apply a fault before the thread continues.
 pub(super) const INIT_HOLD_NS: u64 = 50_000_000;
 /// The source of the fault that is logged for a trap that injected nothing else.
@@ -78,7 +78,8 @@ impl CallTraps {
 
 /// The call at which a fault was injected. It is stored in the fault's details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FaultCall {
+#[doc(hidden)]
+pub struct FaultCall {
     pub node: String,
     pub syscall: String,
     pub phase: CallPhase,
@@ -94,6 +95,7 @@ pub(crate) struct FaultCall {
     pub elapsed_ns: Option<u64>,
 }
 
+#[doc(hidden)]
 impl FaultCall {
     pub fn of(fault: &InjectedFault) -> Option<Self> {
         Self::deserialize(fault.details.named.get("call")?).ok()

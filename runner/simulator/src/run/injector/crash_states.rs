@@ -13,7 +13,7 @@ type PageFates = (Chance, CrashState);
 
 /// The number of times that attempt number `attempt` at a flush cuts the power. Recovery often leaves remains
 /// of the first crash, which only matter if the same operation is interrupted again.
-pub(crate) const fn crashes_of_attempt(attempt: u32) -> u32 {
+pub const fn crashes_of_attempt(attempt: u32) -> u32 {
     if attempt % 5 == 2 { 4 } else { 1 }
 }
 

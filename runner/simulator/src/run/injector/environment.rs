@@ -17,7 +17,7 @@ use crate::plan::fault::{
 };
 
 /// The source of the environment's faults, and the name of its stream.
-pub(crate) const ENVIRONMENT: &str = "varied environment";
+pub const ENVIRONMENT: &str = "varied environment";
 const US: u64 = 1_000;
 const DEFAULT_NETWORK_LATENCY_NS: u64 = 1_000 * US;
 /// One node in this many is slow.

@@ -143,7 +143,7 @@ pub fn suits_dense_timelines(plan: &Plan, kind: FaultKind) -> bool {
 }
 
 /// Whether a dense timeline has any fault to draw from.
-pub(crate) fn allows_dense_faults(plan: &Plan) -> bool {
+pub fn allows_dense_faults(plan: &Plan) -> bool {
     let mut drawn = plan
         .faults
         .random
@@ -154,7 +154,7 @@ pub(crate) fn allows_dense_faults(plan: &Plan) -> bool {
 }
 
 /// Whether a search may keep a server away until it is far behind.
-pub(crate) fn allows_lag(plan: &Plan) -> bool {
+pub fn allows_lag(plan: &Plan) -> bool {
     let cuts_off = |generator: &FaultGenerator| {
         generator.is_open_ended
             && generator
@@ -174,7 +174,7 @@ pub(super) fn standalone(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRa
 }
 
 /// Whether the plan lets `node` crash at any time from the start of a run.
-pub(crate) fn allows_early_crash(plan: &Plan, node: &String) -> bool {
+pub fn allows_early_crash(plan: &Plan, node: &String) -> bool {
     let has_node = |set: &str| {
         plan.node_sets
             .get(set)
@@ -198,7 +198,7 @@ pub(crate) fn allows_early_crash(plan: &Plan, node: &String) -> bool {
 }
 
 /// The longest of the least times for which the plan's crashes keep a node down.
-pub(crate) fn least_downtime_ns(plan: &Plan) -> u64 {
+pub fn least_downtime_ns(plan: &Plan) -> u64 {
     let random = plan.faults.random.iter();
     let random = random.filter(|generator| generator.kinds.iter().copied().any(is_crash));
     let scheduled = plan
@@ -214,7 +214,7 @@ pub(crate) fn least_downtime_ns(plan: &Plan) -> u64 {
 }
 
 /// Whether a search's crashes last no longer than they must. Only other nodes could notice.
-pub(crate) fn restarts_at_once(plan: &Plan) -> bool {
+pub fn restarts_at_once(plan: &Plan) -> bool {
     plan.has(ModelRule::InstantLoneRestart) && plan.nodes.len() == 1
 }
 

@@ -20,7 +20,7 @@ use crate::plan::ModelRule;
 use crate::scenario::vocab::{ClockKind, DiskKind, FaultKind, NetworkKind, NodeKind, ProcessKind};
 
 /// The source of a sequence's faults, and the name of its stream.
-pub(crate) const SEQUENCE: &str = "fault sequence";
+pub const SEQUENCE: &str = "fault sequence";
 /// The range of the time that a step waits for its cue before it picks a node at random.
 const PATIENCE_NS: (u64, u64) = (400_000_000, 3_200_000_000);
 /// The range of the rest between two sequences, in which the system makes progress.

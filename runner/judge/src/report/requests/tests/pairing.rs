@@ -1,7 +1,7 @@
 //! Conversations in which a reply is easily given to the wrong request, or taken for a success.
 
 use super::*;
-use crate::outcome::sample;
+use crate::sample;
 
 fn tagged(side: Side, messages: &[(u8, &[u8])]) -> (Side, Vec<u8>) {
     let one = |(tag, body): &(u8, &[u8])| {

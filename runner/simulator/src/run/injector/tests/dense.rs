@@ -102,7 +102,7 @@ fn random_faults_spare_a_node_until_it_has_mounted_its_disks() {
 fn one_time_faults_are_repeated_only_if_clients_expect_faults_until_the_end() {
     let allows = |rest: &str| {
         let faults = format!(r#"between "1s" "2s" {{ kill "n1" restart-after="10ms" }}; {rest}"#);
-        crate::run::injector::allows_dense_faults(&plan(&faults))
+        crate::run::injector::permits::allows_dense_faults(&plan(&faults))
     };
     assert!(!allows(""));
     assert!(allows("dense"));

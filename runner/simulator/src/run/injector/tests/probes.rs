@@ -3,7 +3,8 @@
 use chaosrun_vmm::trace::{CallEvent, CallPhase};
 
 use super::*;
-use crate::run::{SiteProbe, TapePolicy};
+use crate::run::TapePolicy;
+use crate::run::tape_policy::SiteProbe;
 
 /// A write to a file on the first node.
 fn write_event(site: u32, phase: &str) -> CallEvent {

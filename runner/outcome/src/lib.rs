@@ -1,0 +1,6 @@
+//! The data model of chaosrun's results, which its checkers produce and its report writers render.
+//!
+//! Use it through the crate `chaosrun-judge` or `chaosrun`, which re-export it.
+
+mod compat;
+pub mod outcome;
