@@ -38,9 +38,9 @@ impl<W: Write> EventWriter<W> {
     }
 }
 
-/// Encodes an event. This is not generic, so that it is optimized with this crate.
+/// Encodes an event. `to_string` is not generic, so it runs the optimized code of `serde_json`.
 fn line(event: &RunEvent) -> io::Result<Vec<u8>> {
-    let mut line = serde_json::to_vec(&json::bounded(event)?)?;
+    let mut line = json::bounded(event)?.to_string().into_bytes();
     line.push(b'\n');
     Ok(line)
 }

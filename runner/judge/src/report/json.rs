@@ -1,6 +1,6 @@
 //! The writer of `report.json`, which serializes the whole report model.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 
 use serde::Serialize;
 use serde_json::Value;
@@ -16,14 +16,9 @@ const MAX_STRING_BYTES: usize = text::MAX_BLOCK_BYTES;
 /// # Errors
 /// Returns any I/O error from `out`.
 pub fn write(document: &ReportDocument, mut out: impl Write) -> io::Result<()> {
-    write_document(document, &mut out)
-}
-
-/// The part of [`write()`] that is not generic, so that it is optimized with this crate.
-fn write_document(document: &ReportDocument, out: &mut dyn Write) -> io::Result<()> {
-    let mut out = BufWriter::new(out);
-    serde_json::to_writer_pretty(&mut out, &bounded(document)?)?;
-    out.write_all(b"\n")?;
+    // Unlike the generic writers of `serde_json`, this formatting is optimized with that crate.
+    let text = format!("{:#}\n", bounded(document)?);
+    out.write_all(text.as_bytes())?;
     out.flush()
 }
 

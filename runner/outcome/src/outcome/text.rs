@@ -119,6 +119,8 @@ pub fn is_hidden(character: char) -> bool {
 /// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM and APC strings).
 /// Stops once the result exceeds `max_chars` characters.
 #[doc(hidden)]
+// Every console line passes here, so it is compiled with its optimized caller.
+#[inline]
 pub fn without_escapes(text: &str, max_chars: usize) -> String {
     let mut plain = String::new();
     let mut kept = 0;

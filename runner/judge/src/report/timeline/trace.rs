@@ -42,12 +42,7 @@ impl RunTimeline {
     ///
     /// # Errors
     /// Returns any I/O error from `out`.
-    pub fn write_trace(&mut self, mut out: impl Write) -> io::Result<()> {
-        self.write_trace_to(&mut out)
-    }
-
-    /// The part of [`Self::write_trace`] that is not generic, so that it is optimized with this crate.
-    fn write_trace_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn write_trace(&mut self, out: impl Write) -> io::Result<()> {
         self.truncate_messages(MAX_MESSAGES);
         let mut trace = TraceWriter::begin(io::BufWriter::new(out))?;
         self.names(&mut trace)?;
