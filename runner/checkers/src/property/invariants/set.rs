@@ -90,7 +90,11 @@ fn check_presence(
 ) {
     let last_ns = reads.last().map_or(0, |(read, _)| read.start());
     let covered = known.partition_point(|(_, element)| element.proof.end() < last_ns);
-    object.unverified += known.len() - covered;
+    // The last read may itself be the first to show an element, which it has then verified.
+    let uncovered = known[covered..].iter().map(|(_, element)| element);
+    object.unverified += uncovered
+        .filter(|element| element.last_seen_ns < Some(last_ns))
+        .count();
     object.is_tested |= covered > 0;
     known.truncate(covered);
     let (lost, present): (Vec<_>, Vec<_>) =

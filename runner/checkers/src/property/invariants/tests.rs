@@ -443,3 +443,18 @@ fn messages_that_unknown_dequeues_excuse_are_counted() {
         (0, 1)
     );
 }
+
+#[test]
+fn only_an_element_that_the_last_read_could_not_show_is_excused() {
+    let excused = |history| {
+        let analysis = InvariantAnalysis {
+            invariant: &set::SET,
+            options: HistoryCheck::new(CheckedModel::Set),
+            allow_vacuous: false,
+        };
+        let found = analysis.analyze(&sequence(history), true);
+        found.excuses.values().sum::<u64>()
+    };
+    assert_eq!(excused("add 1; add 2 ?; read - [1,2]"), 0);
+    assert_eq!(excused("add 1; read - [1]; add 2"), 1);
+}
