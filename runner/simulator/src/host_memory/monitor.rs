@@ -4,8 +4,9 @@
 //! limits. Limits on mappings make allocations fail instead, which the
 //! [allocator](crate::allocator) detects.
 
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use super::limits::{self, MemoryLimit};
@@ -44,6 +45,16 @@ pub fn start_monitor(hooks: MonitorHooks) {
 pub(crate) fn notify(line: &str) {
     if let Some(hooks) = HOOKS.get() {
         (hooks.print)(line);
+    }
+}
+
+/// Like [`notify`], for a line that every run of a scenario would repeat.
+pub(crate) fn notify_once(line: String) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !printed.contains(&line) {
+        notify(&line);
+        printed.insert(line);
     }
 }
 

@@ -10,6 +10,7 @@ use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
 use serde::Deserialize;
 
 use super::{INIT_PID, RunController};
+use crate::host_memory::monitor::notify_once;
 use crate::outcome::event::RunEventKind;
 use crate::plan::workload::STORE_EVENT;
 use crate::property::checker::ConsoleLine;
@@ -228,6 +229,12 @@ impl RunController<'_> {
                     {
                         self.readiness
                             .on_program_end(self.plan, (node, process), *status);
+                        if self.ready_ns.is_none()
+                            && let Some(warning) =
+                                self.startup.count_failure(node, process, *status)
+                        {
+                            notify_once(warning);
+                        }
                     }
                     self.on_init_report(node, report);
                     self.startup.on_init_report(node, time, report);

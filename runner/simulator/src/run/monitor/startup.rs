@@ -12,15 +12,18 @@ use std::collections::BTreeMap;
 
 use super::evidence::completeness_result;
 use crate::outcome::Verdict;
+use crate::outcome::text::short_line;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::plan::model::ReadySignal;
 use crate::property::CheckResult;
-use crate::property::observation::InitObservation;
+use crate::property::observation::{InitObservation, ProcessExitStatus};
 use crate::run::outcome::FailedToStart;
 
 /// The limit on programs named in a failure reason.
 const MAX_PROGRAMS: usize = 4;
+/// A program that has failed this often is probably in a crash loop.
+const CRASH_LOOP_FAILURES: u32 = 5;
 
 /// Tracks whether each node's programs have started and whether it can still become ready.
 #[derive(Debug, Clone)]
@@ -39,6 +42,8 @@ struct NodeStartup {
     ended: BTreeMap<String, String>,
     /// For each program, why the last attempt to start it failed, if it did.
     start_failures: BTreeMap<String, Option<String>>,
+    /// How often each program has failed.
+    failures: BTreeMap<String, u32>,
     /// The last error that init reported.
     init_error: Option<String>,
     /// When and why the node became unable to get ready.
@@ -56,6 +61,7 @@ impl StartupMonitor {
                 .iter()
                 .map(|w| (w.guest.clone(), None))
                 .collect(),
+            failures: BTreeMap::new(),
             init_error: None,
             failure: None,
         });
@@ -124,6 +130,29 @@ impl StartupMonitor {
             }
             _ => {}
         }
+    }
+
+    /// Counts the end of a program before all nodes are ready. Returns a warning when it begins to look like a
+    /// crash loop, which would otherwise show only at the readiness deadline.
+    pub fn count_failure(
+        &mut self,
+        node: usize,
+        program: &str,
+        status: ProcessExitStatus,
+    ) -> Option<String> {
+        if status == ProcessExitStatus::Code(0) {
+            return None;
+        }
+        let startup = &mut self.nodes[node];
+        let failures = startup.failures.entry(program.to_owned()).or_default();
+        *failures += 1;
+        (*failures == CRASH_LOOP_FAILURES).then(|| {
+            format!(
+                "{} on {} has failed {failures} times during the start-up, last with {status}",
+                short_line(program),
+                startup.name
+            )
+        })
     }
 
     /// An inconclusive result if a program failed to start, including after a restart.

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::plan::{NameOnlyResolver, compile};
-use crate::property::observation::ProcessExitStatus;
 use crate::scenario::load_text;
 use crate::scenario::source::ScenarioSyntax;
 
@@ -151,4 +150,18 @@ fn programs_that_fail_to_start_after_a_restart_are_inconclusive() {
     all.on_start(0);
     start(&mut all);
     assert_eq!(all.check_starts(&[]), None);
+}
+
+#[test]
+fn a_crash_loop_draws_one_warning() {
+    let mut all = monitor("");
+    let mut warnings = |program, code| {
+        let ends = (0..20).map(|_| all.count_failure(0, program, ProcessExitStatus::Code(code)));
+        Vec::from_iter(ends.flatten())
+    };
+    assert_eq!(
+        warnings("a", 1),
+        ["a on n1 has failed 5 times during the start-up, last with exit code 1"]
+    );
+    assert_eq!(warnings("b", 0), [""; 0]);
 }
