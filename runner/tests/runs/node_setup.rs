@@ -72,6 +72,23 @@ fn a_tree_that_would_fill_the_memory_goes_to_a_disk_or_starts_no_program() {
 }
 
 #[test]
+#[ignore = "merge: a further case of the last test"]
+fn versions_that_fit_in_memory_only_one_at_a_time_go_to_disks() {
+    let guest = r#"packages "perl-base" "tzdata" "libssl3" "libicu72"; command "sleep" "99""#;
+    let project = Project::new(&format!(
+        r#"scenario "test" schema=1 {{
+            guest "old" {{ {guest} }}
+            guest "new" {{ {guest} }}
+            node "a" {{ guest "old"; memory "320MiB" }}
+            ready after="3s"
+            faults {{ at "0s" {{ restart "a" guest="new" }} }}
+            run duration="6s"
+        }}"#
+    ));
+    project.run(&[]).exits(PASSED);
+}
+
+#[test]
 fn multicast_and_broadcast_reach_peers_and_other_networks_stay_unreachable() {
     let guest = r#"command "sh" "-c" "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_broadcasts; \
             chaosrun-guest ready; sleep 0.5; \

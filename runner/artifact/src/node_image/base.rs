@@ -360,7 +360,10 @@ impl ImageBuilder<'_> {
         match if is_kept { RootStorage::Disk } else { root } {
             RootStorage::Memory => Ok(false),
             RootStorage::Auto if self.plan.has(ModelRule::FittingTrees) => {
-                Ok(able && bytes > LARGE_TREE.min(room_for_tree(node.memory_bytes)))
+                // The initrd holds every version that the node may be upgraded to.
+                let planned = self.plan.nodes.iter().find(|it| it.name == node.name);
+                let versions = 1 + planned.map_or(0, |it| it.upgrades.len() as u64);
+                Ok(able && bytes > LARGE_TREE.min(room_for_tree(node.memory_bytes) / versions))
             }
             RootStorage::Auto => Ok(able && bytes > LARGE_TREE),
             // The drivers of a user's own kernel are unknown, so init reports a failure at boot.

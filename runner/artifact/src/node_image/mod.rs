@@ -260,6 +260,7 @@ impl<'a> ImageBuilder<'a> {
             devices,
             &node.files,
             &node.upgrades,
+            node.memory_bytes,
             (
                 node.volumes.is_empty(),
                 setup::serves_volumes(self.plan, node),
