@@ -28,6 +28,8 @@ const MIN_DRAWS: u64 = 5;
 /// timeline, and succeeded less than once in `INVOCATIONS_PER_SUCCESS`.
 const FEW_OPERATIONS: u64 = 10;
 const INVOCATIONS_PER_SUCCESS: u64 = 20;
+/// A search of fewer branches has not finished even one round of the default size.
+const FEW_BRANCHES: u64 = 8;
 /// The most shortfalls that a report lists.
 const MAX_LISTED: usize = 20;
 const NO_FAULTS: &str = "this scenario injects no faults; the standard ones are \
@@ -564,6 +566,17 @@ fn unproven_regression(plan: &Plan, reports: &[RunReport]) -> Option<PropertyRes
     Some(undecided("exercised: variations", reason))
 }
 
+/// A note for a search that ended so early that its pass says little.
+fn describe_short_search(search: &Search) -> Option<String> {
+    (search.branches < FEW_BRANCHES && !search.is_exhausted()).then(|| {
+        format!(
+            "the search ran only {}, which can miss even a frequent bug; give it more time, or make the \
+             scenario cheaper",
+            counted(search.branches, "branch", "branches")
+        )
+    })
+}
+
 /// The runs that are judged together.
 pub(super) struct ExerciseScope<'a> {
     pub scenario: &'a SelectedScenario,
@@ -577,6 +590,7 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
     // Other shards may fill a gap, and a search of an older release has no account of its earlier branches.
     let is_whole = !scope.is_partial
         && search.is_none_or(|search| search.tally.exercised.timelines >= search.branches);
+    let short_search = search.and_then(describe_short_search);
     let search = search.map(|search| &search.tally.exercised);
     let (plan, origins) = (scope.scenario.plan(), &scope.scenario.compiled.origins);
     let mut total = search.cloned().unwrap_or_default();
@@ -614,6 +628,9 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
         !(faults.schedule.is_empty() && faults.random.is_empty() && total.faults.is_empty());
     if is_decisive && !has_faults && faults.variations.is_none() && faults.exhaustive.is_empty() {
         first.notes.push(NO_FAULTS.to_owned());
+    }
+    if is_decisive {
+        first.notes.extend(short_search);
     }
     first.exercised.merge(&search.cloned().unwrap_or_default());
     if let Some(seed) = scope

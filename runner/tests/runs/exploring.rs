@@ -584,3 +584,14 @@ fn leave_out_refuses_an_unknown_node() {
     let result = project.run(&[]);
     result.exits(INVALID_SCENARIO).prints("unknown node `n2`");
 }
+
+#[test]
+fn a_pass_says_if_its_search_ran_few_branches() {
+    let run = |branches: u32| {
+        let search = format!(r#"explore mode="hybrid" rounds=1 branches={branches}"#);
+        let project = Project::bare(&format!(r#"run duration="200ms"; {search}"#));
+        project.run(&[]).exits(PASSED).report()["notes"].to_string()
+    };
+    assert!(run(2).contains("the search ran only 2 branches"));
+    assert!(!run(8).contains("the search ran only"));
+}
