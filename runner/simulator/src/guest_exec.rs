@@ -118,7 +118,8 @@ pub fn run(
     drop(world.take_events());
     world.command(WorldCommand::Control { node, bytes })?;
     while world.now() < until {
-        let (was_running, previous_len) = (output.end.is_none(), output.console.len());
+        let was_running = output.end.is_none();
+        let previous_len = output.console.len();
         world.step(until.min(world.now().after(POLL_NS)))?;
         for event in world.take_events() {
             match event.kind {
@@ -151,16 +152,14 @@ fn note_end(message: &[u8], output: &mut CommandOutput) {
             ObservationKind::Init(InitObservation::Ended {
                 process, status, ..
             }) if process == PROCESS => {
-                (output.end, output.status) = (
-                    Some(format!("the program ended with {status}")),
-                    Some(status),
-                );
+                output.end = Some(format!("the program ended with {status}"));
+                output.status = Some(status);
             }
             ObservationKind::Init(InitObservation::NotStarted { process, reason })
                 if process == PROCESS =>
             {
-                (output.end, output.failed_to_start) =
-                    (CommandOutput::not_started(&reason).end, true);
+                output.end = CommandOutput::not_started(&reason).end;
+                output.failed_to_start = true;
             }
             _ => {}
         }

@@ -226,7 +226,8 @@ pub fn fault(fault: &InjectedFault) -> NodeBuilder {
         "why",
     ];
     let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
-    let (details, targets) = (&fault.details.named, &fault.affected_nodes);
+    let details = &fault.details.named;
+    let targets = &fault.affected_nodes;
     let sides = details.get("sides").and_then(Value::as_array);
     let mut node = NodeBuilder::new(&fault.name).inline();
     let mut sides = sides.cloned();
@@ -238,7 +239,10 @@ pub fn fault(fault: &InjectedFault) -> NodeBuilder {
                 node = node.prop("isolate", role).prop("among", all.join(","));
                 sides = Some(Vec::new());
             }
-            Some([first, second]) => (*first, *second) = (all.into(), vec![role].into()),
+            Some([first, second]) => {
+                *first = all.into();
+                *second = vec![role].into();
+            }
             _ => {}
         }
     }
@@ -268,7 +272,8 @@ pub fn fault(fault: &InjectedFault) -> NodeBuilder {
     let list = |name, words: &Value| {
         NodeBuilder::new(name).args(words.as_array().cloned().unwrap_or_default())
     };
-    node.prop("for", fault.max_duration_ns.filter(|_| lasts).map(duration))
+    let duration_ns = if lasts { fault.max_duration_ns } else { None };
+    node.prop("for", duration_ns.map(duration))
         .children(details.get("command").map(|words| list("command", words)))
         .children(sides.iter().flatten().map(|side| list("side", side)))
 }

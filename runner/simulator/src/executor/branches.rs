@@ -277,7 +277,8 @@ impl<'a> BranchWorker<'_, 'a> {
         segment: &Segment,
         observer: &mut dyn RunObserver,
     ) -> Result<(BranchResult, BranchSnapshot<'a>), ExecutorError> {
-        let (runner, until_ns) = (&mut *self.runner, segment.until_ns);
+        let runner = &mut *self.runner;
+        let until_ns = segment.until_ns;
         let mut decisions = Vec::new();
         let outcome = match &segment.tape {
             SegmentTape::Replace(tape) => runner.run_branch(from, tape, until_ns, observer),

@@ -107,7 +107,8 @@ impl<R: Request> RequestQueue<R, Response<R>> for OrderedQueue<'_, R> {
         let is_empty = |state: &mut QueueState<R>| state.waiting.is_empty() && !self.is_closed();
         let state = self.has_request.wait_while(lock(&self.state), is_empty);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
-        state.waiting.pop_front().filter(|_| !self.is_closed())
+        let request = state.waiting.pop_front();
+        if self.is_closed() { None } else { request }
     }
 
     fn progress(&self, _: usize, _: RunProgress) -> Option<String> {

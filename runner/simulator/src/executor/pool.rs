@@ -51,7 +51,8 @@ pub(super) fn run_workers<Req, W: Worker<Req>>(
     queue: &dyn RequestQueue<Req, Result<W::Output, W::Error>>,
 ) -> bool {
     let pool = ThreadPool::default();
-    let (active, retry) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let active = AtomicUsize::new(0);
+    let retry = AtomicBool::new(false);
     let thread_main = |worker: Option<(&mut W, ActiveWorker<'_>)>| {
         if let Some((worker, _active)) = worker {
             work(worker, &pool, queue, &retry);

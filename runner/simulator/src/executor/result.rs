@@ -132,7 +132,11 @@ impl BranchResult {
             .get(property)
             .zip(symptom)
             .is_none_or(has_symptom);
-        self.violates(property).filter(|_| is_same)
+        if is_same {
+            self.violates(property)
+        } else {
+            None
+        }
     }
 
     /// Splits the outcome of a branch from `start` into its result and its final snapshot.
@@ -170,7 +174,10 @@ impl BranchResult {
         }
         tally.exercised = runner.take_account();
         let is_short = snapshot.tape().hints().quiet_after_ns.is_some();
-        let undecidable = undecided_at_end(runner.plan(), &verdicts, is_short).filter(|_| complete);
+        let undecidable = match complete {
+            true => undecided_at_end(runner.plan(), &verdicts, is_short),
+            false => None,
+        };
         let inconclusive = verdicts
             .iter()
             .filter(|one| one.verdict == Verdict::Inconclusive);

@@ -132,7 +132,8 @@ pub(super) fn run_task(
         crew: pool.clone(),
         boots: task.boots.clone(),
     };
-    let (plan, images) = (task.plan, task.images);
+    let plan = task.plan;
+    let images = task.images;
     let mut observer = CrashContextObserver(observer, running);
     let setup = |world| RunSetup { plan, tape, world };
     let power_on = || cluster::world(plan, images, tape, resources()).map(setup);

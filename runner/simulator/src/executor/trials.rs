@@ -182,7 +182,8 @@ impl TrialExecutor {
 
 impl Executor<TrialRequest> for TrialExecutor {
     fn execute(&mut self, queue: &dyn RequestQueue<TrialRequest, Response<TrialRequest>>) {
-        let (ready, trail) = (&self.ready, self.leaves_trails.then_some(&self.trail));
+        let ready = &self.ready;
+        let trail = self.leaves_trails.then_some(&self.trail);
         let mut workers = Vec::from_iter(self.worlds.iter_mut().map(|world| TrialWorker {
             world,
             ready,

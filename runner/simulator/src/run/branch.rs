@@ -285,7 +285,8 @@ impl<'a> BranchRunner<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
         // Switch tapes once, as a plain run does: whether guest kernels are reseeded depends on that switch.
-        let (mut tape, since_ready) = (tape.clone(), from.run.controller.since_ready());
+        let mut tape = tape.clone();
+        let since_ready = from.run.controller.since_ready();
         let due = from
             .run
             .forks

@@ -81,11 +81,13 @@ impl ContextTracker {
         event: &CallEvent,
         controller: &RunController<'_>,
     ) -> Option<CallContext> {
-        let (injector, call) = (controller.injector(), &event.call);
+        let injector = controller.injector();
+        let call = &event.call;
         if !injector.index.is_exhaustive() || mounted_disk(controller.plan, event).is_none() {
             return None;
         }
-        let (stage, is_idle) = (injector.stage, &*call.program == IDLE_PROGRAM);
+        let stage = injector.stage;
+        let is_idle = &*call.program == IDLE_PROGRAM;
         let previous = match call.kind {
             _ if event.phase != CallPhase::Before => 0,
             CallKind::Store => std::mem::replace(&mut self.previous_store, call.site),

@@ -206,7 +206,7 @@ impl SiteSampler {
         let Some(mut visit) = self.pending_reads.remove(&(node, read)) else {
             return;
         };
-        if let Some(context) = visit.context.as_mut().filter(|_| !is_at_end) {
+        if !is_at_end && let Some(context) = &mut visit.context {
             self.contexts
                 .count_data_read(visit.event.call.site, context);
         }
@@ -222,10 +222,8 @@ impl SiteSampler {
         visit: impl FnOnce() -> Option<SiteVisit>,
     ) {
         let visits = &mut self.visits[usize::from(transition.is_some())];
-        let (key, is_full) = (
-            visit_key(event, transition, context),
-            visits.len() >= MAX_SITES,
-        );
+        let key = visit_key(event, transition, context);
+        let is_full = visits.len() >= MAX_SITES;
         let rank = match context {
             // Most writes belong to the largest values, which cost the most to verify.
             // Only some of them have all errors.

@@ -343,7 +343,10 @@ fn network_config(
         },
         reach: reachability(&network.topology, &members, &index, &links),
         links,
-        capture: captures.filter(|_| network.pcap).map(capture).transpose()?,
+        capture: match captures {
+            Some(dir) if network.pcap => Some(capture(dir)?),
+            _ => None,
+        },
         capture_goes_on: before.is_some(),
         ..NetworkConfig::new(&network.name)
     })

@@ -40,7 +40,11 @@ impl ObservedFailure {
     /// The likely cause. Probes start from timelines that passed, so the last one is taken to be needed.
     pub fn signature(&self) -> FailureSignature {
         // An exhaustive search shows one bug at many sites, and with many faults.
-        let probe = self.probe.as_ref().filter(|_| self.strength.is_none());
+        let probe = if self.strength.is_none() {
+            self.probe.as_ref()
+        } else {
+            None
+        };
         FailureSignature {
             symptom: self.symptom.clone(),
             faults: probe.iter().map(|probe| probe.fault.clone()).collect(),

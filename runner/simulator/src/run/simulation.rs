@@ -344,8 +344,9 @@ impl<'a> Simulation<'a> {
             // Each variation of a regression test has other seeds after a fork too.
             let offset = variation_number(self.controller.plan, self.tape.seed()).unwrap_or(0);
             let vary = |seed: Option<u64>| seed.map(|seed| seed.wrapping_add(offset));
-            let (faults, inputs, schedule) =
-                (vary(fork.faults), vary(fork.inputs), vary(fork.schedule));
+            let faults = vary(fork.faults);
+            let inputs = vary(fork.inputs);
+            let schedule = vary(fork.schedule);
             apply_fork(
                 &mut self.tape,
                 &ForkSpec {
@@ -382,7 +383,8 @@ impl<'a> Simulation<'a> {
         if self.controller.injector().awaits_writes() {
             self.world.report_unflushed();
         }
-        let (events, mut traps) = (self.world.take_events(), self.world.take_trapped_calls());
+        let events = self.world.take_events();
+        let mut traps = self.world.take_trapped_calls();
         if self.controller.watches_calls() {
             traps.extend(self.world.take_observed_calls());
             self.world.observe_calls(false);
@@ -458,12 +460,10 @@ impl<'a> Simulation<'a> {
             .untraced_io
             .extend(self.world.untraced_io().map(str::to_owned));
         let plan = self.controller.plan;
-        for (index, node) in plan
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|_| plan.ends_with_workload())
-        {
+        if !plan.ends_with_workload() {
+            return account;
+        }
+        for (index, node) in plan.nodes.iter().enumerate() {
             let mounts = node.disks.iter().flat_map(|disk| &disk.mount);
             let is_in_memory =
                 |file: &&str| !mounts.clone().any(|it| Path::new(file).starts_with(it));
@@ -500,7 +500,8 @@ impl<'a> Simulation<'a> {
         for command in self.controller.close() {
             self.world.command(command)?;
         }
-        let (mut captures_cut, mut host_errors) = (Vec::new(), Vec::new());
+        let mut captures_cut = Vec::new();
+        let mut host_errors = Vec::new();
         for (network, written) in self.world.finish_captures() {
             match written {
                 Ok(()) => {}

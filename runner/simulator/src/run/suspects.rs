@@ -68,7 +68,8 @@ impl<'a> RestSnapshots<'a> {
         let Some(ready_ns) = controller.ready_ns() else {
             return Ok(());
         };
-        let (events, count) = (controller.fault_events(), self.all.len());
+        let events = controller.fault_events();
+        let count = self.all.len();
         let mut results = BTreeMap::<usize, Vec<CheckResult>>::new();
         for (property, failure) in failures {
             // The tests fail at `failing`, where `count` is the timeline's own end, and pass before `first`.

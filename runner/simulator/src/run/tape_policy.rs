@@ -132,7 +132,10 @@ impl TapePolicy for Tape {
         let mut hints = self.hints();
         match topic {
             StreamTopic::Schedule => hints.steps = None,
-            StreamTopic::Faults => (hints.probe, hints.quiet_after_ns) = (None, None),
+            StreamTopic::Faults => {
+                hints.probe = None;
+                hints.quiet_after_ns = None;
+            }
             StreamTopic::Inputs => {}
         }
         self.set_hints(hints);

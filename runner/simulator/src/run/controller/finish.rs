@@ -82,10 +82,8 @@ impl RunController<'_> {
         let now = self.now_ns;
         self.end_consoles();
         let checker_end = self.end_for_checkers(&end);
-        let (dropped_messages, faults) = (
-            self.dropped_messages(),
-            std::mem::take(&mut self.recorder.faults),
-        );
+        let dropped_messages = self.dropped_messages();
+        let faults = std::mem::take(&mut self.recorder.faults);
         let test_notes =
             (end == RunEndReason::Complete).then(|| self.injector.test_notes(self.since_ready()));
         let checkers = std::mem::replace(&mut self.checkers, Checkers::new(self.plan));

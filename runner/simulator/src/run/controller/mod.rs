@@ -178,7 +178,8 @@ impl<'a> RunController<'a> {
         let consoles = std::mem::replace(&mut self.consoles, empty_consoles(self.plan));
         let mut copy = self.clone();
         copy.keeps_logs = false;
-        (self.recorder, self.consoles) = (record, consoles);
+        self.recorder = record;
+        self.consoles = consoles;
         copy
     }
 
@@ -303,8 +304,11 @@ impl<'a> RunController<'a> {
 
     /// The next time after now at which the controller must act.
     pub fn next_deadline(&self) -> Option<u64> {
-        let readiness = self.readiness.deadline();
-        let readiness = readiness.filter(|_| self.ready_ns.is_none());
+        let readiness = if self.ready_ns.is_none() {
+            self.readiness.deadline()
+        } else {
+            None
+        };
         let deadlines = [
             Some(self.end_ns()),
             self.next_fault_ns(),
@@ -398,7 +402,9 @@ impl<'a> RunController<'a> {
         for node in self.start_order.take_due(self.plan, self.now_ns) {
             self.injector.control.start_programs(node);
         }
-        if let Some(health) = self.health.as_ref().filter(|_| self.quiet) {
+        if self.quiet
+            && let Some(health) = &self.health
+        {
             self.injector.health_problem = health.problem(self.now_ns);
         }
         let actions = match self.ready_ns {
@@ -422,7 +428,8 @@ impl<'a> RunController<'a> {
             .workloads()
             .any(|workload| workload.checks_availability)
         {
-            let (name, details) = (MAJORITY_EVENT.to_owned(), serde_json::json!(majority));
+            let name = MAJORITY_EVENT.to_owned();
+            let details = serde_json::json!(majority);
             self.emit(
                 self.now_ns,
                 None,
@@ -580,8 +587,8 @@ impl<'a> RunController<'a> {
                         continue;
                     }
                     if begins {
-                        let (class, nodes) =
-                            (class_for_checkers(&event).to_owned(), event.affected_nodes);
+                        let class = class_for_checkers(&event).to_owned();
+                        let nodes = event.affected_nodes;
                         let kind = ObservationKind::FaultBegan { id, class, nodes };
                         self.emit(now, None, None, kind);
                     }

@@ -58,8 +58,10 @@ impl BudgetUsage {
 
     /// When the minimum gap after the last fault's start ends, if the budget has a gap.
     pub fn gap_end(&self) -> Option<u64> {
-        let last = self.last_begin.filter(|_| self.budget.gap_ns > 0)?;
-        Some(last.saturating_add(self.budget.gap_ns))
+        if self.budget.gap_ns == 0 {
+            return None;
+        }
+        Some(self.last_begin?.saturating_add(self.budget.gap_ns))
     }
 
     pub fn begin(&mut self, at: u64, id: u64, cost: FaultCost) {

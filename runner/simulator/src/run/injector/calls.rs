@@ -35,7 +35,9 @@ fn trap_for(call: &CallTrigger) -> CallTrap {
     trap.kinds.clone_from(&call.syscalls);
     trap.program.clone_from(&call.program);
     trap.file.clone_from(&call.file);
-    (trap.port, trap.site, trap.skip) = (call.port, call.site, call.nth.saturating_sub(1));
+    trap.port = call.port;
+    trap.site = call.site;
+    trap.skip = call.nth.saturating_sub(1);
     trap
 }
 
@@ -134,18 +136,23 @@ impl FaultCall {
             CallPhase::Flush(flush) => ("before", Some(flush)),
             CallPhase::After => ("after", None),
         };
+        let (edge, site) = if self.is_edge() {
+            (self.site, None)
+        } else {
+            (None, self.site)
+        };
         NodeBuilder::new(name)
             .prop(
                 "syscall",
                 (!self.is_edge()).then_some(self.syscall.as_str()),
             )
-            .prop("edge", self.site.filter(|_| self.is_edge()))
+            .prop("edge", edge)
             .prop("on", self.node.as_str())
             .prop("program", glob::Pattern::escape(&self.program))
             .prop("file", self.file.as_deref().map(glob::Pattern::escape))
             .prop("port", self.port)
             .prop("flush", flush)
-            .prop("site", self.site.filter(|_| !self.is_edge()))
+            .prop("site", site)
             .prop("nth", self.nth)
     }
 
@@ -252,9 +259,9 @@ impl FaultInjector<'_> {
         let mut trap = trap_for(call);
         if let Some(nearby) = &self.index.nearby {
             // A rebuild changes the IDs of sites. An edge has nothing else.
-            trap.site = trap
-                .site
-                .filter(|_| call.syscalls == [CallKind::Edge.name()]);
+            if call.syscalls != [CallKind::Edge.name()] {
+                trap.site = None;
+            }
             trap.skip = trap.skip.saturating_add(nearby.extra_calls);
         }
         self.arm_trap(
@@ -304,8 +311,9 @@ impl FaultInjector<'_> {
         {
             self.heal_sequence_partitions(at);
         }
-        (self.calls.trapped, self.calls.injected, self.victim) =
-            (Some(event.clone()), false, Some(node));
+        self.calls.trapped = Some(event.clone());
+        self.calls.injected = false;
+        self.victim = Some(node);
         for id in &event.traps {
             self.fire_trap(at, *id, &event);
         }
@@ -319,7 +327,8 @@ impl FaultInjector<'_> {
             }
             self.try_start(at, &stop);
         }
-        (self.calls.trapped, self.victim) = (None, None);
+        self.calls.trapped = None;
+        self.victim = None;
         let fate = std::mem::take(&mut self.calls.fate);
         self.control
             .operations
@@ -345,7 +354,8 @@ impl FaultInjector<'_> {
                 };
             }
             TrapPurpose::Trigger { index, fired } => {
-                let (scheduled, fired) = (&self.plan.faults.schedule[index], fired + 1);
+                let scheduled = &self.plan.faults.schedule[index];
+                let fired = fired + 1;
                 self.control.ledger.count_firing(&scheduled.name);
                 self.roles.triggered = Some(event.node);
                 scheduled

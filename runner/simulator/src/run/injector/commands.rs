@@ -148,7 +148,8 @@ impl FaultInjector<'_> {
                     command.pid.is_none() && command.is(node, process)
                 };
                 if let Some(command) = commands.find(new) {
-                    (command.pid, command.started_ns) = (Some(*pid), Some(now));
+                    command.pid = Some(*pid);
+                    command.started_ns = Some(now);
                 }
                 return;
             }
@@ -161,7 +162,11 @@ impl FaultInjector<'_> {
         let Some(command) = ended.map(|index| self.commands.remove(index)) else {
             return;
         };
-        let ended = command_result(report).filter(|_| !self.is_killed_for_memory(node, report));
+        let ended = if self.is_killed_for_memory(node, report) {
+            None
+        } else {
+            command_result(report)
+        };
         self.composer.count_end(&command, ended.is_some());
         if let Some(action) = &command.action {
             let is_disturbed = command.started_ns.is_some_and(|started_ns| {

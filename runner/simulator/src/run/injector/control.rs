@@ -55,7 +55,8 @@ impl<'p> NodeControl<'p> {
 
     /// Has a node's init run one of its built-in programs, and returns the request's ID.
     pub(super) fn run_built_in(&mut self, node: usize, program: &str, args: Vec<String>) -> u64 {
-        let (process, program) = (String::new(), program.to_owned());
+        let process = String::new();
+        let program = program.to_owned();
         self.send_to_init(
             node,
             Action::Run {

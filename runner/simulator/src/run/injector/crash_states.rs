@@ -123,7 +123,8 @@ impl FaultInjector<'_> {
                 true => mixed(attempt % count, pages, event.phase, salt),
                 false => enumerated(attempt % count, pages),
             };
-            (*torn, *keep) = (fates.0, Some(fates.1));
+            *torn = fates.0;
+            *keep = Some(fates.1);
         }
     }
 }

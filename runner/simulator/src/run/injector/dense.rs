@@ -396,7 +396,8 @@ impl FaultInjector<'_> {
             return false;
         }
         let mut trap = CallTrap::default();
-        (trap.site, trap.phase) = (Some(site.key.0), site.key.1);
+        trap.site = Some(site.key.0);
+        trap.phase = site.key.1;
         if self.index.is_stack {
             trap.skip = if site.is_routine {
                 self.draw_stack_skip(step)

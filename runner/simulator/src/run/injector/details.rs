@@ -34,13 +34,13 @@ pub(super) fn ratio(chance: Chance) -> String {
 /// The system call at which a logged fault was injected, if any.
 #[doc(hidden)]
 pub fn triggering_call(fault: &InjectedFault) -> Option<TriggeringCall> {
-    let (own, mut call) = (
-        FaultCall::of(fault).filter(|call| !call.is_edge())?,
-        TriggeringCall::default(),
-    );
-    (call.syscall, call.after, call.program) =
-        (own.syscall, own.phase == CallPhase::After, own.program);
-    (call.file, call.port) = (own.file, own.port);
+    let own = FaultCall::of(fault).filter(|call| !call.is_edge())?;
+    let mut call = TriggeringCall::default();
+    call.syscall = own.syscall;
+    call.after = own.phase == CallPhase::After;
+    call.program = own.program;
+    call.file = own.file;
+    call.port = own.port;
     Some(call)
 }
 
@@ -50,7 +50,7 @@ pub fn fault_to_kdl(fault: &InjectedFault) -> String {
     let node = crate::kdl_writer::fault(fault);
     match FaultCall::for_scenario(fault) {
         Some(call) => FaultCall {
-            site: call.site.filter(|_| call.is_edge()),
+            site: if call.is_edge() { call.site } else { None },
             ..call
         }
         .to_kdl()

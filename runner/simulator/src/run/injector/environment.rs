@@ -39,7 +39,8 @@ impl FaultInjector<'_> {
                 .queue
                 .add(at + 10_000 * US, ScheduledEvent::DrawEnvironment);
         }
-        let (plan, set) = (self.plan, self.index.system_nodes());
+        let plan = self.plan;
+        let set = self.index.system_nodes();
         let all = FaultTarget {
             from: set.to_owned(),
             pick: NodePick::All,
@@ -136,7 +137,8 @@ impl FaultInjector<'_> {
         let has_slow_links = has_sequences
             && self.plan.has(ModelRule::SlowSequenceLinks)
             && self.index.node_set(self.index.system_nodes()).len() > 2;
-        let (stream, (least_us, most_us)) = (self.random.stream(ENVIRONMENT), ADDED_LATENCY_US);
+        let stream = self.random.stream(ENVIRONMENT);
+        let (least_us, most_us) = ADDED_LATENCY_US;
         if has_slow_links {
             return Some(stream.range(SLOW_LINK_US, most_us) * US);
         }

@@ -42,9 +42,12 @@ pub(super) enum ExhaustiveFault {
 
 impl ExhaustiveFault {
     fn effect(self) -> FaultEffect {
-        let (target, restart_after) = (one_of("all"), Some((RESTART_NS, RESTART_NS).into()));
+        let target = one_of("all");
+        let restart_after = Some((RESTART_NS, RESTART_NS).into());
         let power_loss = |keep, write_back| {
-            let (target, torn, keep) = (target.clone(), Chance::NEVER, Some(keep));
+            let target = target.clone();
+            let torn = Chance::NEVER;
+            let keep = Some(keep);
             FaultEffect::Node(NodeAction::PowerLoss {
                 target,
                 restart_after,
@@ -114,13 +117,12 @@ fn crashes_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
     let pattern = |bits, length| PowerLoss(Some(CrashState::Pattern { bits, length }));
     // Of any two pages, these usually keep each without the other.
     let random = event.call.site.wrapping_mul(0x9e37_79b9) | 1;
-    let (even, odd, some, others) = (
-        pattern(1, 2),
-        pattern(2, 2),
-        pattern(random, 32),
-        pattern(!random, 32),
-    );
-    let (cut, journal) = (PowerLoss(None), PowerLoss(Some(CrashState::First(0))));
+    let even = pattern(1, 2);
+    let odd = pattern(2, 2);
+    let some = pattern(random, 32);
+    let others = pattern(!random, 32);
+    let cut = PowerLoss(None);
+    let journal = PowerLoss(Some(CrashState::First(0)));
     // `even` and `odd` never separate pages two apart. These lose every third page.
     let thirds = [0b110, 0b101, 0b011].map(|bits| pattern(bits, 3));
     let at_sync = [Kill, cut, journal, even, odd].into_iter().chain(thirds);

@@ -22,7 +22,8 @@ impl FaultInjector<'_> {
 
     /// Draws when a generator's wait ends, given that it has not ended before `now`.
     pub(super) fn draw_generator_wait(&mut self, now: u64, index: usize) {
-        let (generator, since) = (&self.plan.faults.random[index], self.generator_waits[index]);
+        let generator = &self.plan.faults.random[index];
+        let since = self.generator_waits[index];
         let mean = generator.rate.per_ns / generator.rate.count.max(1);
         // Uniform between zero and twice the mean, which gives the right rate without floating
         // point.

@@ -294,7 +294,8 @@ impl FaultLedger {
             counts.injected = counts.injected.saturating_add(1);
             return count_effect(counts, true, self.after_writes.contains(&id));
         };
-        let (source, kind) = (source.to_owned(), kind.to_owned());
+        let source = source.to_owned();
+        let kind = kind.to_owned();
         self.measured.insert(
             id,
             MeasuredFault {
@@ -346,7 +347,8 @@ impl FaultLedger {
 
     /// The triggers and faults so far, including those that are still active.
     pub fn account(&self, world: &mut World) -> ExerciseAccount {
-        let (mut account, counters) = (self.account.clone(), world.node_counters());
+        let mut account = self.account.clone();
+        let counters = world.node_counters();
         for (id, fault) in &self.measured {
             fault.settle(
                 fault.read(*id, world, &counters),

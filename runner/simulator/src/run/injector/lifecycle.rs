@@ -119,14 +119,15 @@ impl FaultInjector<'_> {
         prepared: PreparedFault,
         duration: Option<u64>,
     ) {
-        let (source, action) = (spec.name.as_str(), &spec.action);
+        let source = spec.name.as_str();
+        let action = &spec.action;
         let id = self.control.fresh_id();
         let mut event = self.control.fault_event(action, &prepared, duration);
         self.note_trapped_call(&mut event);
         self.note_role(&mut event);
         self.begin_surge(at, id, spec.surge, &mut event);
         let impact = self.health.on_fault_begin(at, action, &prepared.effects);
-        let (record, fault) = (self.control.actions.len(), event.clone());
+        let record = self.control.actions.len();
         self.track_init_fault(id, source, &prepared, &event);
         self.note_new_write(id, source, action);
         let has_burst = needs_burst(at, &event);
@@ -180,14 +181,13 @@ impl FaultInjector<'_> {
         } else {
             FaultTransition::Begin
         };
-        let source = source.to_owned();
         self.control.actions.insert(
             record,
             FaultAction::Record {
                 id,
-                source,
+                source: source.to_owned(),
                 stage,
-                fault,
+                fault: event,
             },
         );
         self.record_missed(id, missed);

@@ -425,7 +425,8 @@ impl<'p> FaultInjector<'p> {
     /// Panics if any fault is still in effect. Liveness is checked from here on, so a leftover
     /// fault could be blamed on the system under test or excuse its failure.
     fn assert_healed(&self) {
-        let (active, waiting) = (&self.active, &self.triggers.waiting);
+        let active = &self.active;
+        let waiting = &self.triggers.waiting;
         assert!(
             active.is_empty(),
             "faults active in the quiet period: {active:?}"

@@ -35,7 +35,8 @@ impl NearbyFaults {
     pub fn draw(plan: &Plan, seed: u64) -> Option<Self> {
         variation_number(plan, seed)?;
         let mut stream = Tape::new(seed).stream("variation");
-        let (mut nodes, groups) = (Vec::from_iter(0..plan.nodes.len()), plan.replica_groups());
+        let mut nodes = Vec::from_iter(0..plan.nodes.len());
+        let groups = plan.replica_groups();
         for node in 0..nodes.len() {
             let replicas =
                 Vec::from_iter((0..=node).filter(|other| groups[*other] == groups[node]));

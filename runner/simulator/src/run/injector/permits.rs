@@ -232,7 +232,8 @@ impl<'p> FaultInjector<'p> {
             if has_node(&generator.target.from)
                 && (generator.start_ns..self.window_end(generator.until_ns)).contains(&at)
             {
-                let (duration, source) = (generator.duration, PermitSource::Generator(generator));
+                let duration = generator.duration;
+                let source = PermitSource::Generator(generator);
                 let kinds = generator
                     .kinds
                     .iter()
@@ -276,7 +277,8 @@ impl<'p> FaultInjector<'p> {
                     .iter()
                     .all(|permit| permit.kind != fault.action.kind())
             {
-                let (kind, source) = (fault.action.kind(), PermitSource::Scheduled(fault, uses_up));
+                let kind = fault.action.kind();
+                let source = PermitSource::Scheduled(fault, uses_up);
                 permits.push(FaultPermit {
                     kind,
                     duration,
@@ -321,10 +323,8 @@ impl<'p> FaultInjector<'p> {
             }
             _ => return None,
         };
-        let (kind, set) = (
-            fault.action.kind(),
-            target_set(&fault.action).unwrap_or(self.index.system_nodes()),
-        );
+        let kind = fault.action.kind();
+        let set = target_set(&fault.action).unwrap_or(self.index.system_nodes());
         let is_allowed = window.contains(&at)
             && self
                 .index

@@ -99,7 +99,8 @@ impl<'p> FaultInjector<'p> {
         self.disarm_traps(|purpose| matches!(purpose, TrapPurpose::Probe { .. }));
         if let Some(probe) = self.random.tape.probe() {
             let mut trap = CallTrap::default();
-            (trap.site, trap.phase) = (Some(probe.site), probe.phase);
+            trap.site = Some(probe.site);
+            trap.phase = probe.phase;
             if self.index.is_exhaustive() {
                 // A site alone does not select the kinds that are costly to trace.
                 trap.kinds.extend(FILE_CALLS.map(str::to_owned));
@@ -222,11 +223,9 @@ impl<'p> FaultInjector<'p> {
         let mut faults = vec![SiteFault::Hold(FREE_HOLD_NS)];
         faults.extend(find(&pauses).map(|permit| SiteFault::Hold(permit.duration.max_ns)));
         let on_socket = event.call.port.is_some();
-        faults.extend(
-            find(&[partition])
-                .filter(|_| on_socket)
-                .map(SiteFault::Permitted),
-        );
+        if on_socket {
+            faults.extend(find(&[partition]).map(SiteFault::Permitted));
+        }
         if event.phase != CallPhase::Before {
             return faults;
         }
@@ -271,8 +270,11 @@ impl<'p> FaultInjector<'p> {
             return false;
         }
         let faults = self.probe_faults(at, event);
-        let first =
-            first_fault(&faults, event).filter(|_| self.plan.has(ModelRule::LikeliestProbeFirst));
+        let first = if self.plan.has(ModelRule::LikeliestProbeFirst) {
+            first_fault(&faults, event)
+        } else {
+            None
+        };
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);
         let Some(chosen) = index.checked_rem(faults.len()).map(|index| faults[index]) else {
             return false;

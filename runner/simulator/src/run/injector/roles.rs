@@ -118,7 +118,8 @@ impl RoleTable {
             .iter_mut()
             .filter(|role| role.holder == Some(node))
         {
-            (role.holder, role.announced) = (None, None);
+            role.holder = None;
+            role.announced = None;
         }
     }
 
@@ -222,7 +223,8 @@ impl FaultInjector<'_> {
             match has_role(&role.signal) {
                 Some(true) => role.holder = Some(node),
                 Some(false) if role.holder == Some(node) => {
-                    (role.holder, role.announced) = (None, None)
+                    role.holder = None;
+                    role.announced = None;
                 }
                 _ => {}
             }
@@ -251,7 +253,8 @@ impl FaultInjector<'_> {
     pub(super) fn on_role_tick(&mut self, at: u64) {
         if self.watches_calls() {
             self.queue.add(at + TICK_NS, ScheduledEvent::RoleTick);
-            let (nodes, budget) = (&self.control.nodes, &self.budget);
+            let nodes = &self.control.nodes;
+            let budget = &self.budget;
             self.roles
                 .infer(|node| nodes.is_serving(node) && !budget.is_impaired(node));
         }
@@ -264,12 +267,8 @@ impl FaultInjector<'_> {
             role.holder
                 .is_some_and(|node| fault.subject() == Some(&self.plan.nodes[node].name))
         };
-        if let Some(role) = self
-            .roles
-            .roles
-            .iter()
-            .find(is_holder)
-            .filter(|_| fault.action_name().is_none())
+        if let Some(role) = self.roles.roles.iter().find(is_holder)
+            && fault.action_name().is_none()
         {
             fault
                 .details

@@ -215,12 +215,10 @@ impl FaultInjector<'_> {
     }
 
     fn can_follow(&self, at: u64, node: usize) -> bool {
-        let (
-            partitions,
-            SequenceState {
-                is_hasty, crashed, ..
-            },
-        ) = (self.sequence_partitions(), self.sequence);
+        let partitions = self.sequence_partitions();
+        let SequenceState {
+            is_hasty, crashed, ..
+        } = self.sequence;
         (is_hasty || crashed.is_none_or(|crashed| self.control.nodes.accepts_requests(crashed)))
             && !self.permits(at, node).is_empty()
             && !partitions.iter().any(|id| self.budget.impairs(*id, node))
@@ -231,7 +229,8 @@ impl FaultInjector<'_> {
         let allows = |wanted: fn(FaultKind) -> bool| {
             u64::from(permits.iter().any(|permit| wanted(permit.kind)))
         };
-        let (style, isolations) = (self.sequence_style(), 4 * allows(|kind| kind == PARTITION));
+        let style = self.sequence_style();
+        let isolations = 4 * allows(|kind| kind == PARTITION);
         let is_replicated =
             isolations > 0 && self.index.node_set(self.index.system_nodes()).len() > 1;
         let crashes = allows(is_crash) * if is_replicated { style.crashes } else { 8 };
@@ -255,14 +254,16 @@ impl FaultInjector<'_> {
             && permits
                 .iter()
                 .any(|permit| permit.kind == FaultKind::Node(NodeKind::PowerLoss));
-        let (mut trap, calls) = (CallTrap::default(), self.sequence.max_calls_later);
+        let mut trap = CallTrap::default();
+        let calls = self.sequence.max_calls_later;
         let stream = self.random.stream(SEQUENCE);
         let (phase, calls) = match stream.below(if cuts_power { 5 } else { 2 }) {
             0 => (CallPhase::Before, calls),
             1 => (CallPhase::After, calls),
             flush => (CallPhase::Flush(flush as u8 / 2), calls / 4),
         };
-        (trap.phase, trap.skip) = (phase, stream.below(calls));
+        trap.phase = phase;
+        trap.skip = stream.below(calls);
         self.arm_trap(nodes, trap, TrapPurpose::Sequence);
         self.sequence.is_listening = false;
         self.set_sequence_timer(now, PATIENCE_NS);
@@ -306,7 +307,8 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn inject_sequence_step(&mut self, at: u64, event: &CallEvent) {
-        let (step, delays) = (self.sequence.next, self.sequence_style().delays);
+        let step = self.sequence.next;
+        let delays = self.sequence_style().delays;
         self.inject_step_fault(at, step, event);
         // An isolated node does the most harm if it is also late to notice.
         if step == SequenceStep::Isolate && self.random.stream(SEQUENCE).below(3) < delays {

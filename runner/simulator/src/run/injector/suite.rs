@@ -57,7 +57,8 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn start_suite(&mut self) {
-        (self.suite.has_started, self.suite.is_booting) = (true, !self.plan.suite.is_empty());
+        self.suite.has_started = true;
+        self.suite.is_booting = !self.plan.suite.is_empty();
         for node in 0..self.plan.nodes.len() {
             match self.plan.nodes[node].runs_suite {
                 true => self.start_node(node),
@@ -73,7 +74,8 @@ impl FaultInjector<'_> {
     }
 
     fn watch_ports(&mut self, node: usize) {
-        let (plan, spec) = (self.plan, &self.plan.nodes[node]);
+        let plan = self.plan;
+        let spec = &self.plan.nodes[node];
         // Such a node has reported its ports during start-up, and would seem to have lost them in a reboot.
         let was_watched =
             plan.has(ModelRule::ServicesWithoutProbes) && plan.possible_jobs(spec).next().is_some();
@@ -179,7 +181,7 @@ impl FaultInjector<'_> {
         if self.plan.suite[index].role == SuiteRole::Load {
             // The first runs after a fault may fail on connections that it broke.
             let counts = self.suite.succeeded_loads.remove(&index) || self.last_fault.is_none();
-            if let Some(started_ns) = finished_since.filter(|_| counts) {
+            if counts && let Some(started_ns) = finished_since {
                 self.suite.finished_loads.insert(index, started_ns);
             }
             self.queue.add(
@@ -270,7 +272,11 @@ impl FaultInjector<'_> {
         // This canary is to show whether the checks notice that the services are gone.
         let is_outage =
             matches!(&self.plan.faults.canary, Some(canary) if canary.harm == CanaryHarm::Outage);
-        let problem = self.health_problem.clone().filter(|_| !is_outage);
+        let problem = if is_outage {
+            None
+        } else {
+            self.health_problem.clone()
+        };
         if let Some(problem) = problem.or_else(booting) {
             self.suite.healthy_ns = None;
             if waited_ns >= HEALTH_LIMIT_NS {
@@ -344,8 +350,9 @@ impl FaultInjector<'_> {
 
     /// The duration of a run that would last `duration_ns` without checks.
     pub(super) fn with_time_for_checks(&self, duration_ns: u64) -> u64 {
-        let Some((done_ns, _)) = self.suite.done.as_ref().filter(|_| self.plan.has_checks()) else {
-            return duration_ns.saturating_add(self.plan.check_time_ns());
+        let done_ns = match &self.suite.done {
+            Some((done_ns, _)) if self.plan.has_checks() => done_ns,
+            _ => return duration_ns.saturating_add(self.plan.check_time_ns()),
         };
         let least_ns = if self.is_short() && !self.index.has_workloads() {
             0

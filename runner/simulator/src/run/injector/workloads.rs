@@ -96,7 +96,7 @@ impl FaultInjector<'_> {
     /// Reports that a program has become ready. `at` is `None` before the scenario starts.
     pub(crate) fn on_program_ready(&mut self, at: Option<u64>, node: usize) {
         let was_restarted = self.control.nodes.get_mut(node).is_ready.replace(true) == Some(false);
-        if let Some(at) = at.filter(|_| was_restarted) {
+        if was_restarted && let Some(at) = at {
             let latencies = self
                 .plan
                 .networks

@@ -83,8 +83,9 @@ impl NodeControl<'_> {
                     "a fault damaged a file system on {nodes}: {}",
                     result.reason
                 );
-                (result.verdict, result.failure, result.unreached) =
-                    (Verdict::Inconclusive, None, true);
+                result.verdict = Verdict::Inconclusive;
+                result.failure = None;
+                result.unreached = true;
                 *result = result
                     .clone()
                     .excusing("timelines with a damaged file system", 1);

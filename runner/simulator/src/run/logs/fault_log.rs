@@ -77,7 +77,8 @@ impl FaultLog {
             && let Some(call) = FaultCall::of(fault)
         {
             self.strength += strength(fault);
-            let (fault, site) = (fault.name.clone(), call.place());
+            let fault = fault.name.clone();
+            let site = call.place();
             self.probes.push((now, ProbedSite { fault, site }));
         }
     }
@@ -107,7 +108,8 @@ impl FaultLog {
             }
             FaultTransition::End => {
                 // Replace the planned duration with the actual one.
-                (fault.max_duration, fault.max_duration_ns) = (None, None);
+                fault.max_duration = None;
+                fault.max_duration_ns = None;
                 let began = self.began.remove(&id);
                 debug_assert!(began.is_some_and(|began| began <= now), "fault {id}");
                 if let Some(began) = began {
@@ -130,7 +132,8 @@ mod tests {
     #[test]
     fn the_end_of_any_fault_is_logged_as_an_end() {
         for (number, kind) in FaultKind::ALL.iter().enumerate() {
-            let (class, kind) = (kind.family().name(), kind.name());
+            let class = kind.family().name();
+            let kind = kind.name();
             let mut log = FaultLog::default();
             let fault = InjectedFault::new(kind, class, &["n1"]).lasting(4_000_000_000);
             let mut record = |now, stage| {

@@ -123,15 +123,20 @@ fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
             format!("{program} on {node} ended with {status} after {at}")
         })
     });
-    notes.extend(programs.filter(|_| !checks_exits).take(MAX_PROGRAMS));
+    if !checks_exits {
+        notes.extend(programs.take(MAX_PROGRAMS));
+    }
     notes.extend(outcome.events.iter().filter_map(|event| {
-        let exited =
-            matches!(&event.kind, RunEventKind::Node { state, .. } if *state == NodeLifecycle::Exited);
-        let node = event.node.as_deref().filter(|_| exited)?;
+        let RunEventKind::Node {
+            state: NodeLifecycle::Exited,
+            ..
+        } = &event.kind
+        else {
+            return None;
+        };
+        let node = event.node.as_deref()?;
         let at = human_duration(event.vtime_ns);
-        Some(format!(
-            "{node} powered itself off after {at}"
-        ))
+        Some(format!("{node} powered itself off after {at}"))
     }));
     notes
 }
@@ -149,8 +154,10 @@ fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
         .filter(|(_, fault)| fault.details.stage == Some(FaultStage::WithoutEffect))
         .map(|(at, fault)| {
             let why = fault.details.named.get("why").and_then(|why| why.as_str());
-            let (name, nodes) = (&fault.name, fault.affected_nodes.join(", "));
-            let (at, why) = (human_duration(at), why.unwrap_or("unknown reason"));
+            let name = &fault.name;
+            let nodes = fault.affected_nodes.join(", ");
+            let at = human_duration(at);
+            let why = why.unwrap_or("unknown reason");
             format!("{name} had no effect on {nodes} (detected at {at}): {why}")
         })
         .collect();
@@ -169,7 +176,8 @@ pub fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
         return None;
     };
     let by_fault = details.get("by_fault")?.as_bool()?;
-    let (program, status) = (details.get("process")?, details.get("status")?);
+    let program = details.get("process")?;
+    let status = details.get("status")?;
     (name == PROCESS_ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
@@ -216,8 +224,9 @@ pub fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResul
             ));
         }
         // If the node can no longer become ready, the reason already contains the exit status.
-        let ended = ended.filter(|_| matches!(outcome.end, RunEndReason::NotReady(_)));
-        if let Some((program, status)) = ended {
+        if let Some((program, status)) = ended
+            && matches!(outcome.end, RunEndReason::NotReady(_))
+        {
             // The node's only program exited successfully while other processes remain, so it has
             // daemonized.
             let hint = match status == "exit code 0" && node.workloads.len() == 1 {

@@ -111,7 +111,8 @@ impl EventRecorder {
 
     /// Returns the retained events in order, and the number dropped for each node.
     pub fn finish(self) -> (Vec<RunEvent>, BTreeMap<String, u64>) {
-        let (mut events, mut dropped) = (self.events, BTreeMap::new());
+        let mut events = self.events;
+        let mut dropped = BTreeMap::new();
         for (node, excerpt) in self.guest_events {
             for section in excerpt.into_sections() {
                 if section.omitted > 0 {

@@ -36,10 +36,8 @@ impl OperationMonitor {
             self.account.clients.insert(node.to_owned());
         }
         let mut name = step.f.as_str();
-        if let Some(readers) = self
-            .final_readers
-            .get_mut(&step.history)
-            .filter(|_| name == "read")
+        if name == "read"
+            && let Some(readers) = self.final_readers.get_mut(&step.history)
         {
             if step.step == HistoryStepKind::Invoke && readers.len() < MAX_READERS {
                 readers.insert(step.process);

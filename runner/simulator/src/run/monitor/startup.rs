@@ -75,7 +75,8 @@ impl StartupMonitor {
     pub fn on_start(&mut self, node: usize) {
         let startup = &mut self.nodes[node];
         startup.ended.clear();
-        (startup.init_error, startup.failure) = (None, None);
+        startup.init_error = None;
+        startup.failure = None;
     }
 
     /// Records that a node's machine stopped at `time` and will not restart.
@@ -132,8 +133,8 @@ impl StartupMonitor {
         }
     }
 
-    /// Counts the end of a program before all nodes are ready. Returns a warning when it begins to look like a
-    /// crash loop, which would otherwise show only at the readiness deadline.
+    /// Counts the end of a program before all nodes are ready. Returns a warning when it begins to look like
+    /// a crash loop, which would otherwise show only at the readiness deadline.
     pub fn count_failure(
         &mut self,
         node: usize,
@@ -175,6 +176,9 @@ impl StartupMonitor {
 
     /// The nodes among `missing` that can no longer become ready.
     pub fn failed_nodes(&self, missing: &[usize]) -> Vec<FailedToStart> {
+        if !self.needs_signal {
+            return Vec::new();
+        }
         let lost = |node: &usize| {
             let (at_ns, why) = self.nodes[*node].failure.clone()?;
             Some(FailedToStart {
@@ -183,8 +187,7 @@ impl StartupMonitor {
                 why,
             })
         };
-        let missing = missing.iter().filter(|_| self.needs_signal);
-        missing.filter_map(lost).collect()
+        missing.iter().filter_map(lost).collect()
     }
 }
 

@@ -60,10 +60,8 @@ impl TrafficMonitor {
         if step.step == HistoryStepKind::Ok && is_write {
             self.end_outage(time_ns);
         }
-        let (number, intervals) = (
-            time_ns / self.traffic.interval_ns,
-            &mut self.traffic.intervals,
-        );
+        let number = time_ns / self.traffic.interval_ns;
+        let intervals = &mut self.traffic.intervals;
         if number < 4 * INTERVALS {
             intervals.resize(intervals.len().max(number as usize + 1), Default::default());
             let interval = &mut intervals[number as usize];

@@ -29,7 +29,8 @@ pub(crate) struct EventBatch {
 impl EventBatch {
     /// Copies the events of the window that ended at `now`.
     pub fn new(now: VirtTime, events: &[WorldEvent], traps: &[CallEvent]) -> Self {
-        let (events, traps) = (events.to_vec(), traps.to_vec());
+        let events = events.to_vec();
+        let traps = traps.to_vec();
         Self { now, events, traps }
     }
 
@@ -79,7 +80,7 @@ impl EventLog {
 
     /// Checks that the log could be that of a run of `plan` up to the time `end`.
     pub fn validate(&self, plan: &Plan, end: VirtTime) -> Result<(), &'static str> {
-        let require = |condition: bool, problem| condition.then_some(()).ok_or(problem);
+        let require = |condition: bool, problem| if condition { Ok(()) } else { Err(problem) };
         let mut start = VirtTime(0);
         for EventBatch { now, events, traps } in &self.batches {
             let times = [start]

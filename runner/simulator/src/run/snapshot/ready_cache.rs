@@ -189,13 +189,12 @@ impl UncachedStart {
             return Ok(Ok(None));
         };
         let world = cluster::world(plan, images, tape, resources.clone())?;
-        let (mut simulation, mut started) = (Simulation::new(RunSetup { plan, tape, world }), None);
+        let mut simulation = Simulation::new(RunSetup { plan, tape, world });
+        let mut started = None;
         simulation.event_batches = Some(Vec::new());
         let keep = |simulation: &mut Simulation<'_>| {
-            let (executed, stored) = (
-                simulation.world.executed(),
-                simulation.store(resources.captures),
-            );
+            let executed = simulation.world.executed();
+            let stored = simulation.store(resources.captures);
             started = stored.ok().map(|run| Self {
                 name,
                 run,

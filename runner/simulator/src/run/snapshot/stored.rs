@@ -126,7 +126,8 @@ impl Simulation<'_> {
         if self.replay_batches(batches)? {
             self.reseed_world()?;
         }
-        (self.chain, self.next_hash) = (chain, next_hash);
+        self.chain = chain;
+        self.next_hash = next_hash;
         self.controller.ledger().adopt(ledger);
         Ok(())
     }
@@ -137,7 +138,8 @@ impl Simulation<'_> {
         &mut self,
         batches: impl IntoIterator<Item = EventBatch>,
     ) -> Result<bool, RunError> {
-        let (mut before, mut reseeded) = (None, false);
+        let mut before = None;
+        let mut reseeded = false;
         for EventBatch { now, events, traps } in batches {
             if let Some(before) = before {
                 self.controller.check_ready();

@@ -78,7 +78,8 @@ impl Simulation<'_> {
     /// Brings the controller to the last mark up to which it gives the trail's orders. Returns the number of
     /// marks that it has reached.
     fn replay_to_last_mark(&mut self, trail: &RunTrail) -> usize {
-        let (mut now, mut start) = (self.now(), 0);
+        let mut now = self.now();
+        let mut start = 0;
         for (reached, mark) in trail.marks.iter().enumerate() {
             let before = (
                 self.controller.clone(),

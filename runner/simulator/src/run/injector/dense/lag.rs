@@ -153,7 +153,8 @@ impl FaultInjector<'_> {
             return;
         };
         let mut nodes = self.step_targets(at, step);
-        let (mut trap, stream) = (CallTrap::default(), self.random.stream(SEQUENCE));
+        let mut trap = CallTrap::default();
+        let stream = self.random.stream(SEQUENCE);
         trap.phase = [CallPhase::Before, CallPhase::After][stream.below(2) as usize];
         let aim = stream.below(8);
         match aim {

@@ -50,9 +50,11 @@ impl FaultInjector<'_> {
     pub(super) fn follow_late_message(&mut self, at: u64, fault: u64, sender: usize) {
         self.dense.overlapped.insert(fault);
         let steps = [DenseStep::Partition, DenseStep::Pause, DenseStep::Crash];
-        let next = self.draw_dense_step(at, &steps);
+        let mut next = self.draw_dense_step(at, &steps);
         let stream = self.random.stream(SEQUENCE);
-        let next = next.filter(|_| stream.below(4) != 0);
+        if next.is_some() && stream.below(4) == 0 {
+            next = None;
+        }
         let cue = match stream.below(if next.is_some() { 6 } else { 2 }) {
             0 => ReleaseCue::Reactions(stream.range(1, MAX_CUES)),
             1 => ReleaseCue::Connections(stream.range(1, MAX_CUES)),

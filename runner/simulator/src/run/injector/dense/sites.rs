@@ -138,7 +138,8 @@ impl KnownSites {
             (CallKind::Read | CallKind::Create | CallKind::Edge, _) => return false,
             _ => {}
         }
-        let (known, has_room) = (self.sites.len(), self.sites.len() < MAX_SITES);
+        let known = self.sites.len();
+        let has_room = self.sites.len() < MAX_SITES;
         // A call that is observed before it runs can also be trapped at its return.
         let after = (event.phase == CallPhase::Before).then_some(CallPhase::After);
         for phase in [event.phase].into_iter().chain(after) {
@@ -269,7 +270,8 @@ mod tests {
 
     /// How often each site is the first choice among 200 crashes.
     fn choices(mut sites: KnownSites) -> BTreeMap<SiteKey, u64> {
-        let (mut stream, mut counts) = (Tape::new(1).stream("test"), BTreeMap::new());
+        let mut stream = Tape::new(1).stream("test");
+        let mut counts = BTreeMap::new();
         for _ in 0..200 {
             let key = sites.ranked(DenseStep::Crash, &mut stream)[0].key;
             sites.count_try(DenseStep::Crash, key);

@@ -108,7 +108,8 @@ impl FaultInjector<'_> {
         let targets = self.step_targets(at, step);
         let mut routes = Vec::from_iter(self.dense.sites.by_route(step));
         routes.retain(|(route, _)| targets.contains(&route.node()));
-        let (tries, stream) = (&self.dense.stack.tries, self.random.stream(SEQUENCE));
+        let tries = &self.dense.stack.tries;
+        let stream = self.random.stream(SEQUENCE);
         let mut ordered = Vec::new();
         while !routes.is_empty() {
             let weights = Vec::from_iter(routes.iter().map(|(route, _)| {

@@ -109,7 +109,8 @@ impl DenseStep {
     pub const DURING_RESTART: [Self; 3] = [Self::Partition, Self::Pause, Self::Other];
 
     fn of(permit: &FaultPermit<'_>) -> Self {
-        let (kind, generator) = (permit.kind, permit.generator());
+        let kind = permit.kind;
+        let generator = permit.generator();
         match kind {
             FaultKind::Process(ProcessKind::ProcessRestart) if generator.is_some() => Self::Rolling,
             _ if permit.upgrade().is_some() => Self::Rolling,
@@ -159,7 +160,8 @@ impl<'p> FaultInjector<'p> {
         };
         if self.index.is_stack {
             // Without acknowledgements, these would only pile up restarts.
-            (style.sequences, style.overlaps) = (0, 0);
+            style.sequences = 0;
+            style.overlaps = 0;
             style.follow_ups /= 2;
         } else if self.has_several_servers() {
             style.focus = FOCUSES.get(stream.below(FOCUS_ODDS) as usize).copied();
@@ -219,7 +221,8 @@ impl<'p> FaultInjector<'p> {
 
     /// Draws one of the kinds of faults among `steps` that are allowed now.
     pub(super) fn draw_dense_step(&mut self, at: u64, steps: &[DenseStep]) -> Option<DenseStep> {
-        let (style, is_cluster) = (self.dense_style(), self.has_several_servers());
+        let style = self.dense_style();
+        let is_cluster = self.has_several_servers();
         let weights = Vec::from_iter(steps.iter().map(|&step| {
             let Some(&node) = self.step_targets(at, step).first() else {
                 return 0;
@@ -391,10 +394,8 @@ impl<'p> FaultInjector<'p> {
             (FaultEffect::Disk(DiskAction::DiskSlow { disks, by }), Some(ns))
                 if permit.generator().is_some() =>
             {
-                (*by, disks.times) = (
-                    (ns, ns).into(),
-                    Some(self.random.stream(SEQUENCE).range(1, 3)),
-                );
+                *by = (ns, ns).into();
+                disks.times = Some(self.random.stream(SEQUENCE).range(1, 3));
                 (longest_ns.min(3 * ns), true)
             }
             _ if !is_outage || fault.duration.is_none() => return false,
@@ -517,14 +518,17 @@ impl<'p> FaultInjector<'p> {
         };
         // At a flush, half of the power losses get a drawn state of the disk, and the rest lose all its
         // writes.
-        if let Some(event) = call.filter(|_| self.random.stream(SEQUENCE).below(2) == 0) {
+        if let Some(event) = call
+            && self.random.stream(SEQUENCE).below(2) == 0
+        {
             let state = self.random.stream(SEQUENCE).any();
             self.set_crash_state(&mut fault, event, state);
         } else if let FaultEffect::Node(NodeAction::PowerLoss { torn, keep, .. }) =
             &mut fault.action
             && call.is_some_and(|event| event.unflushed_pages > 0)
         {
-            (*torn, *keep) = (Chance::NEVER, Some(CrashState::First(0)));
+            *torn = Chance::NEVER;
+            *keep = Some(CrashState::First(0));
         }
         let strike = self.draw_strike(at, step, runs_out);
         self.dense.tried.insert(step);
@@ -565,13 +569,13 @@ impl<'p> FaultInjector<'p> {
             };
         // Other faults, such as a slow disk, do not stop writes, and need time to matter.
         let least_ns = draw_or_zero(step != DenseStep::Other, LEAST_DURATION_NS);
+        let linger_ns = draw_or_zero(true, LINGER_NS);
         Strike {
             began_ns: at,
             earliest_end_ns: if runs_out { u64::MAX } else { at + least_ns },
             // No write tells when the next fault may join a stack's slow network.
-            linger_ns: Some(draw_or_zero(true, LINGER_NS))
-                .filter(|_| !is_stack || step != DenseStep::Other),
-            reactions_left: reactions.filter(|_| !runs_out),
+            linger_ns: (!is_stack || step != DenseStep::Other).then_some(linger_ns),
+            reactions_left: if runs_out { None } else { reactions },
             may_overlap: step == DenseStep::Other && !runs_out,
             measurements_left: if is_outage { MEASUREMENTS } else { 0 },
         }

@@ -58,7 +58,8 @@ pub(in crate::run::injector) fn draw_action_choice(stream: &mut Stream) -> u32 {
 impl PlanIndex<'_> {
     /// The names of the actions that can be aimed at a node of `set`.
     pub(in crate::run::injector) fn actions_on(&self, set: &str) -> Vec<String> {
-        let (nodes, all) = (self.node_set(set), self.plan.faults.actions.iter());
+        let nodes = self.node_set(set);
+        let all = self.plan.faults.actions.iter();
         let possible = all.filter(|(_, action)| {
             self.node_set(&action.on)
                 .iter()
@@ -115,7 +116,8 @@ impl FaultResolver<'_> {
         name: &str,
         action: &ActionUse,
     ) -> Option<PreparedFault> {
-        let (plan, ActionUse::Action { target, id, choice }) = (self.plan, action);
+        let plan = self.plan;
+        let ActionUse::Action { target, id, choice } = action;
         let action = plan.faults.actions.get(id)?;
         let on = self.index.node_set(&action.on);
         let targets = self.pick_targets(name, target, |this, node| {

@@ -34,7 +34,8 @@ pub(in crate::run::injector) enum ClockUndo {
 
 /// Draws the parameters of a clock fault.
 pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
-    let (target, sizes) = (draw.target.clone(), draw.sizes);
+    let target = draw.target.clone();
+    let sizes = draw.sizes;
     // Half of the promised faults are as large as they may be.
     let mut up_to = |most: u64| match draw.stream.below(2) {
         0 => draw.signed(most, most),
@@ -59,7 +60,8 @@ pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
         },
         ClockKind::ClockJump if draw.varies => {
             let by_ns = log_uniform_over(draw.stream, 1, MAX_VARIED_JUMP_MS) * MS;
-            let (is_large, by_ns) = (by_ns > MAX_JUMP_NS, draw.signed(by_ns, by_ns));
+            let is_large = by_ns > MAX_JUMP_NS;
+            let by_ns = draw.signed(by_ns, by_ns);
             // Signatures and leases rightly fail while a clock is far off, so it must be reset before
             // liveness is checked.
             if is_large {

@@ -197,9 +197,11 @@ impl FaultResolver<'_> {
                 ..PreparedFault::default()
             }),
             NetworkAction::Heal { networks, .. } => {
-                let detail = self
-                    .network_detail(networks)
-                    .filter(|_| self.plan.has(ModelRule::NamedHealEvents));
+                let detail = if self.plan.has(ModelRule::NamedHealEvents) {
+                    self.network_detail(networks)
+                } else {
+                    None
+                };
                 let networks = self.index.networks(networks);
                 let effects = vec![ResolvedEffect::Network(NetworkEffect::Heal { networks })];
                 Some(PreparedFault {
@@ -268,7 +270,8 @@ impl FaultInjector<'_> {
     ) -> Option<UndoStep> {
         match effect {
             NetworkEffect::Link(fault) => {
-                let (id, network) = (self.control.fresh_id(), fault.network);
+                let id = self.control.fresh_id();
+                let network = fault.network;
                 self.control
                     .command_world(WorldCommand::ArmLink { id, fault });
                 Some(UndoStep::Network(NetworkUndo { id, network }))

@@ -260,7 +260,8 @@ impl FaultInjector<'_> {
         else {
             return false;
         };
-        let (node, disk) = (event.node, super::super::mounted_disk(self.plan, event));
+        let node = event.node;
+        let disk = super::super::mounted_disk(self.plan, event);
         let drops = self.plan.has(ModelRule::LossyFailedSyncs)
             && disk.is_some_and(|disk| !disk.options.contains("data=journal"));
         self.control.nodes.get_mut(node).has_suspect_disk |= drops;

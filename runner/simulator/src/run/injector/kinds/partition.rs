@@ -41,7 +41,8 @@ impl FaultResolver<'_> {
     ) -> Option<Vec<Vec<usize>>> {
         let mut order =
             self.pick_targets(name, &one_of(among), |this, node| this.nodes.is_up(node))?;
-        let (mut left, stream) = (self.members(among), self.random.stream(name));
+        let mut left = self.members(among);
+        let stream = self.random.stream(name);
         left.retain(|node| *node != order[0]);
         while !left.is_empty() {
             order.push(left.remove(stream.below(left.len() as u64) as usize));
@@ -63,7 +64,8 @@ impl FaultResolver<'_> {
 
     /// Resolves explicit sides. A node that a live selector puts on one side leaves the others.
     fn explicit_sides(&self, sets: &[String]) -> Option<Vec<Vec<usize>>> {
-        let (mut sides, mut taken) = (vec![Vec::new(); sets.len()], Vec::new());
+        let mut sides = vec![Vec::new(); sets.len()];
+        let mut taken = Vec::new();
         for is_live in [true, false] {
             for (side, set) in sides.iter_mut().zip(sets) {
                 if self.plan.faults.live_sets.contains_key(set) == is_live {

@@ -19,7 +19,8 @@ use crate::scenario::vocab::ProcessKind;
 
 /// Draws the parameters of a process fault. Returns `None` for `exec`, which is never random.
 pub(super) fn draw(kind: ProcessKind, draw: &mut DrawContext<'_>) -> Option<ProcessAction> {
-    let (target, process) = (draw.target.clone(), None);
+    let target = draw.target.clone();
+    let process = None;
     Some(match kind {
         ProcessKind::ProcessKill => ProcessAction::ProcessKill {
             target,
