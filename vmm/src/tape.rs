@@ -238,10 +238,17 @@ impl Tape {
 
     /// Replaces the caller's settings. No stream is affected.
     pub fn set_hints(&mut self, hints: TapeHints) {
-        (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
-        (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
-        (self.calm, self.quiet_after_ns) = (hints.calm, hints.quiet_after_ns);
-        (self.dense, self.bursts, self.lag) = (hints.dense, hints.bursts, hints.lag);
+        self.storms = hints.storms;
+        self.ambushes = hints.ambushes;
+        self.steps = hints.steps;
+        self.vary = hints.vary;
+        self.sequences = hints.sequences;
+        self.probe = hints.probe;
+        self.calm = hints.calm;
+        self.quiet_after_ns = hints.quiet_after_ns;
+        self.dense = hints.dense;
+        self.bursts = hints.bursts;
+        self.lag = hints.lag;
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.

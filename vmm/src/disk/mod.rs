@@ -128,7 +128,8 @@ impl VirtualDisk {
     /// # Errors
     /// If the size or the serial number is invalid, or the base image does not fit.
     pub fn new(config: DiskConfig) -> Result<Self, DiskError> {
-        let (size, base) = (config.size, config.base.len());
+        let size = config.size;
+        let base = config.base.len();
         if size == 0 || !size.is_multiple_of(SECTOR) {
             return Err(DiskError::Size { size });
         }
@@ -297,7 +298,8 @@ impl VirtualDisk {
     pub fn zero(&mut self, offset: u64, len: u64, through: bool) -> Result<(), DiskIoError> {
         let offset = self.begin_write(offset, len)?;
         let durable = through || !self.config.writeback;
-        let (mut done, mut zeros_until) = (0, 0);
+        let mut done = 0;
+        let mut zeros_until = 0;
         while done < len {
             let part = (PAGE - (offset + done) % PAGE).min(len - done);
             if part == PAGE {

@@ -62,7 +62,8 @@ impl MachinePlatform {
         transfer: BusTransfer,
     ) {
         if self.log.is_some() {
-            let (time, retired) = (self.access_time(at), self.retired_at(at));
+            let time = self.access_time(at);
+            let retired = self.retired_at(at);
             if let Some(log) = &mut self.log {
                 log.write(time, retired, &event(transfer));
             }
@@ -85,7 +86,8 @@ impl Bus for MachinePlatform {
             && let Some((regs, _)) = self.probe_transition(at, user, true)
             && regs != *user.regs
         {
-            (self.edited_call, at.stop) = (Some(regs), true);
+            self.edited_call = Some(regs);
+            at.stop = true;
             return;
         }
         // The shared boot is not traced, because it may be replayed instead of executed.

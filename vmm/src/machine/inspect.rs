@@ -104,10 +104,10 @@ impl Machine {
 
     /// Records a hit on `vcpu`, unless the breakpoint's condition rejects it.
     pub(super) fn record_hit(&mut self, vcpu: u32, data: Option<u8>) -> Result<(), EngineError> {
-        let on = self.breakpoints.active.as_ref().filter(|_| data.is_none());
+        let on = self.breakpoints.active.as_ref();
         let counts = match on.and_then(|on| on.counts.as_ref()) {
-            Some(counts) => counts(self, &self.engine.state(vcpu)?),
-            None => true,
+            Some(counts) if data.is_none() => counts(self, &self.engine.state(vcpu)?),
+            _ => true,
         };
         if counts && self.breakpoints.hits.len() < HITS_MAX {
             let time = self.now();
@@ -298,7 +298,8 @@ impl Machine {
         if cpu.msrs.efer & LONG_MODE == 0 {
             return None;
         }
-        let (mut table, mut writable) = (cpu.cr3 & FRAME, true);
+        let mut table = cpu.cr3 & FRAME;
+        let mut writable = true;
         for shift in [39, 30, 21, 12] {
             let mut entry = [0; 8];
             let index = address >> shift & 0x1ff;

@@ -183,7 +183,8 @@ impl MachinePlatform {
         };
         probe.on_transition(&mut thread);
         if let Some((address, bytes)) = thread.write {
-            (self.probe_write, at.stop) = (Some((user.cr3, address, bytes)), true);
+            self.probe_write = Some((user.cr3, address, bytes));
+            at.stop = true;
         }
         Some((thread.regs, thread.rip))
     }
@@ -233,7 +234,8 @@ impl Machine {
         deadline: DeviceDeadline,
         until: VirtTime,
     ) -> Result<(), EngineError> {
-        let (probe, from) = (attached.lock(), self.now());
+        let probe = attached.lock();
+        let from = self.now();
         if let Some(breakpoints) = probe.breakpoints() {
             self.watch(breakpoints)?;
         }

@@ -283,10 +283,8 @@ impl Machine {
     /// Updates the interrupt-window request, so that `vcpu` stops when it can take a pending
     /// interrupt. Returns the adjusted budget.
     fn prepare_interrupt_window(&mut self, vcpu: u32, budget: u64) -> u64 {
-        let (wanted, interruptible) = (
-            self.platform.has_interrupt(vcpu),
-            self.engine.interruptible(vcpu),
-        );
+        let wanted = self.platform.has_interrupt(vcpu);
+        let interruptible = self.engine.interruptible(vcpu);
         if interruptible {
             self.clear_lockup(vcpu);
         }

@@ -174,11 +174,13 @@ impl Machine {
         booted: &BootLayout,
     ) -> Result<Self, MachineError> {
         let model = config.cpu_model();
-        let (options, code) = (&config.engine_options, &config.code);
+        let options = &config.engine_options;
+        let code = &config.code;
         let mut ram = GuestRam::from_pages(pages, code)?;
-        let caches = ram
-            .take_warm_caches()
-            .filter(|_| config.engine == EngineKind::Exact);
+        let mut caches = ram.take_warm_caches();
+        if config.engine != EngineKind::Exact {
+            caches = None;
+        }
         let engine = match caches
             .and_then(|caches| engine::build_from_warm_caches(caches, &model, options, code))
         {

@@ -61,7 +61,8 @@ impl Machine {
         let Some(tracer) = &mut self.platform.tracer else {
             return false;
         };
-        let (state, disks) = (&mut self.platform.state, &self.platform.disks);
+        let state = &mut self.platform.state;
+        let disks = &self.platform.disks;
         loop {
             if let Some(end) = tracer.stopped_until() {
                 state.clock.jump(end.min(until));
@@ -89,9 +90,8 @@ impl Machine {
 
     /// Continues after a trap.
     pub(crate) fn release(&mut self, tracer: &mut SyscallTracer, fate: CallFate) {
-        if let Some(vcpu) = tracer
-            .release(self.now())
-            .filter(|_| fate != CallFate::default())
+        if let Some(vcpu) = tracer.release(self.now())
+            && fate != CallFate::default()
         {
             match tracer.hold_in_user_mode(fate.hold_ns) {
                 true => self.engine.halt(vcpu),

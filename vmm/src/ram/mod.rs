@@ -324,19 +324,19 @@ impl GuestRam {
 
 impl Drop for GuestRam {
     fn drop(&mut self) {
-        let mapping = self.mapping.take().filter(|_| self.recycle);
+        let mapping = self.mapping.take();
         let image = self.tracker.saved.image().cloned();
-        if let (Some(mapping), Some(image)) = (mapping, image) {
+        if self.recycle
+            && let (Some(mapping), Some(image)) = (mapping, image)
+        {
             self.collect_dirty();
             let mut tracker = std::mem::take(&mut self.tracker);
             // Break the reference cycle: the image will own this tracker.
             tracker.saved = tracker.saved.without_image();
             // SAFETY: a zero-sized `Memory` needs no mapping.
             let none = unsafe { CpuMemory::new(std::ptr::null_mut(), 0, 0) };
-            let (memory, caches) = (
-                std::mem::replace(&mut self.memory, none),
-                self.caches.take(),
-            );
+            let memory = std::mem::replace(&mut self.memory, none);
+            let caches = self.caches.take();
             image.return_to_pool(PooledMapping {
                 mapping,
                 tracker,

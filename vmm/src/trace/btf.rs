@@ -59,7 +59,8 @@ impl<'a> KernelTypes<'a> {
             let rest = body.get(word(section, field)? as usize..)?;
             rest.get(..word(section, field + 4)? as usize)
         };
-        let (mut types, mut records) = (part(8)?, Vec::new());
+        let mut types = part(8)?;
+        let mut records = Vec::new();
         while !types.is_empty() {
             let info = word(types, 4)?;
             let count = (info & 0xffff) as usize;

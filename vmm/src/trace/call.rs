@@ -261,7 +261,8 @@ impl CallTrap {
     }
 
     pub(super) fn edge(&self) -> Option<u32> {
-        self.site.filter(|_| self.kinds == [CallKind::Edge.name()])
+        let site = self.site?;
+        (self.kinds == [CallKind::Edge.name()]).then_some(site)
     }
 
     pub(super) fn selects(&self, kind: CallKind, phase: CallPhase) -> bool {

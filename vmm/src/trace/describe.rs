@@ -66,15 +66,16 @@ impl<'a> CallDescriber<'a> {
         own: Option<OpenFile>,
         knows: impl FnOnce(KernelView<'a>) -> Option<(String, KernelFile)>,
     ) -> Option<CallSubject> {
-        let Some(kernel) = self
-            .kernel
-            .filter(|_| !matches!(own, Some(OpenFile::Socket { .. })))
-        else {
-            return Some(CallSubject {
-                file: own?,
-                opened_as: None,
-                state: KernelFile::default(),
-            });
+        let is_socket = matches!(own, Some(OpenFile::Socket { .. }));
+        let kernel = match self.kernel {
+            Some(kernel) if !is_socket => kernel,
+            _ => {
+                return Some(CallSubject {
+                    file: own?,
+                    opened_as: None,
+                    state: KernelFile::default(),
+                });
+            }
         };
         let (path, state) = knows(kernel)?;
         Some(CallSubject {
@@ -182,7 +183,8 @@ impl<'a> CallDescriber<'a> {
             state,
         }) = subject
         {
-            (described.opened_as, described.state) = (opened_as, state);
+            described.opened_as = opened_as;
+            described.state = state;
 
             described.transfer = FileTransfer::of(number, thread, self.kernel, state);
             described.traits = traits(number, thread, &described);
@@ -199,7 +201,8 @@ fn role_hash(path: &str) -> u64 {
 }
 
 fn traits(number: Sysno, thread: ThreadView<'_>, described: &DescribedCall) -> CallTraits {
-    let (state, opens) = (described.state, open_flags(number, thread).is_some());
+    let state = described.state;
+    let opens = open_flags(number, thread).is_some();
     let needs_space = match described.call.kind {
         CallKind::Write => described
             .transfer
@@ -341,7 +344,8 @@ impl TaskTable {
 
     /// The old path of a rename or link.
     pub fn source_path(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<String> {
-        let (describer, (directory, name)) = (self.describer(thread)?, source(number));
+        let describer = self.describer(thread)?;
+        let (directory, name) = source(number);
         describer.kernel?;
         Some(
             describer
@@ -388,9 +392,10 @@ impl TaskTable {
         let model = self.model;
         let describer = self.describer(thread)?;
         if let Some(flags) = open_flags(number, thread) {
-            let kernel = describer
-                .kernel
-                .filter(|_| kind == CallKind::Create || flags & O_WRITES != 0)?;
+            if kind != CallKind::Create && flags & O_WRITES == 0 {
+                return None;
+            }
+            let kernel = describer.kernel?;
             return Some(kernel.open_file(kernel.descriptor(thread.0.regs[RAX])?)?.0);
         }
         let CallObject::Path { directory, name } = object(number, model) else {

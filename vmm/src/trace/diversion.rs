@@ -277,7 +277,8 @@ impl Diversions {
 
     /// Postpones the call that a thread is entering, and returns one that makes the kernel read `path`.
     pub fn page_in(&mut self, user: &UserContext<'_>, path: u64) -> RawCall {
-        let (rip, call) = (user.rip, raw_call(user.regs));
+        let rip = user.rip;
+        let call = raw_call(user.regs);
         self.calls
             .insert(key_of(user), DivertedCall::PagingIn { rip, call });
         (Sysno::access as u64, [path, 0, 0, 0, 0, 0])
@@ -342,7 +343,8 @@ impl Diversions {
         regs: &[u64; 16],
         by: Replacement,
     ) -> Option<RawCall> {
-        let (first, arguments) = (*by.calls.first()?, raw_call(regs).1);
+        let first = *by.calls.first()?;
+        let arguments = raw_call(regs).1;
         self.calls
             .insert(key, DivertedCall::Replaced { rip, arguments, by });
         Some(first)
@@ -363,7 +365,8 @@ impl Diversions {
         now: VirtTime,
     ) -> Option<Replacement> {
         self.lasting.take_if(|error| now >= error.until);
-        let (error, options) = (self.lasting.as_mut()?, ErrorOptions::of(described));
+        let error = self.lasting.as_mut()?;
+        let options = ErrorOptions::of(described);
         if described.call.file.is_none() || options.filesystem != error.first.filesystem {
             return None;
         }
@@ -412,12 +415,12 @@ impl Diversions {
             && fate.hold_ns == 0
             && (fate.is_short || fate.drops_pages || fate.fills_disk)
         {
-            let replacement = match (fate.errno.filter(|_| fate.drops_pages), options) {
-                (Some(errno), options) => {
+            let replacement = match (fate.errno, options) {
+                (Some(errno), options) if fate.drops_pages => {
                     Some(failing_sync(raw_call(regs), errno, options.is_some()))
                 }
-                (None, None) => Some(Replacement::of(vec![halved_write(raw_call(regs))])),
-                (None, Some(options)) => self.begin_lasting_error(options, fate.fills_disk, now),
+                (_, None) => Some(Replacement::of(vec![halved_write(raw_call(regs))])),
+                (_, Some(options)) => self.begin_lasting_error(options, fate.fills_disk, now),
             };
             if let Some(call) = replacement.and_then(|by| self.replace(key, rip, regs, by)) {
                 load_call(regs, call);

@@ -81,7 +81,8 @@ impl KernelView<'_> {
 
     /// Reads the `struct path` at an offset.
     fn entry_at(self, base: u64, offset: u64) -> Option<MountedEntry> {
-        let (path, layout) = (base.wrapping_add(offset), self.layout);
+        let path = base.wrapping_add(offset);
+        let layout = self.layout;
         Some(MountedEntry {
             mount: self
                 .word(path, layout.path_mount)?
@@ -101,7 +102,8 @@ impl KernelView<'_> {
 
     /// The address of a descriptor's `struct file`.
     pub fn descriptor(self, number: u64) -> Option<u64> {
-        let (layout, number) = (self.layout, number as u32);
+        let layout = self.layout;
+        let number = number as u32;
         let table = self.word(self.task_member(layout.task_files)?, layout.files_table)?;
         if number >= self.half_word(table, layout.table_length)? {
             return None;
@@ -157,7 +159,8 @@ impl KernelView<'_> {
     }
 
     fn name(self, dentry: u64) -> Option<Vec<u8>> {
-        let (name, layout) = (dentry.wrapping_add(self.layout.dentry_name), self.layout);
+        let name = dentry.wrapping_add(self.layout.dentry_name);
+        let layout = self.layout;
         let length = self.half_word(name, layout.name_length)?.min(NAME_MAX);
         self.thread
             .vector(self.word(name, layout.name_bytes)?, length as usize)
@@ -184,7 +187,8 @@ impl KernelView<'_> {
     fn path_of(self, mut entry: MountedEntry) -> Option<String> {
         let mut names = Vec::new();
         for _ in 0..DEPTH_MAX {
-            let (source, above) = (self.binds.get(&entry.dentry), self.mount_point(entry));
+            let source = self.binds.get(&entry.dentry);
+            let above = self.mount_point(entry);
             if source.is_some() || entry.dentry == self.root || above == Some(entry) {
                 let start = source.map_or("", |path| path.trim_end_matches('/'));
                 names.push(start.as_bytes().to_vec());
@@ -314,7 +318,9 @@ impl KernelView<'_> {
             )
         };
         let (mut entry, rest) = self.start(directory, name)?;
-        let (mut waiting, mut unknown, mut links) = (reversed(&rest), Vec::new(), 0);
+        let mut waiting = reversed(&rest);
+        let mut unknown = Vec::new();
+        let mut links = 0;
         while let Some(name) = waiting.pop() {
             if name == b".." {
                 if unknown.pop().is_none() {

@@ -97,8 +97,11 @@ impl TracedProcess {
     pub fn set_port(&mut self, thread: ThreadView<'_>, is_client: bool) -> Option<()> {
         let port = u16::from_be_bytes(thread.bytes(thread.argument(1).wrapping_add(2))?);
         let fd = u64::from(thread.argument(0) as u32);
-        (self.get(fd)?.path().is_none())
-            .then(|| self.set(fd, Some(OpenFile::Socket { port, is_client })))
+        if self.get(fd)?.path().is_some() {
+            return None;
+        }
+        self.set(fd, Some(OpenFile::Socket { port, is_client }));
+        Some(())
     }
 
     /// Resolves the path in argument `name` against the descriptor in argument `directory`. Symbolic links

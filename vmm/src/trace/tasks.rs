@@ -77,7 +77,8 @@ impl TaskTable {
     fn thread_id(&mut self, thread: ThreadView<'_>) -> Option<u64> {
         if self.stack_variable.is_none() {
             // Linux's entry code loads RSP from GS, at an absolute or a RIP-relative address.
-            let (entry, code) = (thread.0.lstar, thread.bytes::<96>(thread.0.lstar)?);
+            let entry = thread.0.lstar;
+            let code = thread.bytes::<96>(thread.0.lstar)?;
             self.stack_variable = (0..)
                 .zip(code.windows(9))
                 .find_map(|(at, bytes)| match *bytes {

@@ -180,7 +180,8 @@ impl SyscallTracer {
         user: &UserContext<'_>,
         now: impl Fn() -> VirtTime,
     ) -> bool {
-        let (thread, key) = (ThreadView(user), key_of(user));
+        let thread = ThreadView(user);
+        let key = key_of(user);
         let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) else {
             return false;
         };
@@ -278,10 +279,8 @@ impl SyscallTracer {
             .transfer
             .as_ref()
             .and_then(|it| Some(it.cut(it.middle()?)))?;
-        (write.call.kind, write.call.site) = (
-            CallKind::PartialWrite,
-            super::partial_write_site(write.call.site),
-        );
+        write.call.kind = CallKind::PartialWrite;
+        write.call.site = super::partial_write_site(write.call.site);
         let opened_as = write.opened_as.as_deref();
         let is_due = |trap: &CallTrap| {
             trap.skip == 0 && trap.matches(&write.call, opened_as, CallPhase::Before)
@@ -452,10 +451,8 @@ impl SyscallTracer {
         address: u64,
         now: VirtTime,
     ) -> bool {
-        let (thread, observed) = (
-            ThreadView(user),
-            self.observes_all() && self.stores.may_observe(),
-        );
+        let thread = ThreadView(user);
+        let observed = self.observes_all() && self.stores.may_observe();
         self.stores.on_store(vcpu, address);
         let is_writable = thread.space().translate(user.memory, address, true).is_ok();
         if is_writable && let Some((call, _)) = self.tasks.describe_store(thread, address) {

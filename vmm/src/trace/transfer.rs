@@ -59,7 +59,8 @@ impl FileTransfer {
     ) -> Option<Self> {
         use Sysno::*;
         let arguments = std::array::from_fn(|index| thread.argument(index));
-        let (mut buffers, mut start) = (Vec::new(), file.position);
+        let mut buffers = Vec::new();
+        let mut start = file.position;
         let (length_index, length) = match number {
             read | write | pread64 | pwrite64 => (2, arguments[2]),
             readv | writev | preadv | pwritev | preadv2 | pwritev2 => {
@@ -152,7 +153,8 @@ impl FileTransfer {
 
     /// `end` must be inside the transfer.
     pub fn cut(&self, end: u64) -> CutTransfer {
-        let (mut arguments, mut left) = (self.arguments, end - self.start);
+        let mut arguments = self.arguments;
+        let mut left = end - self.start;
         if self.buffers.is_empty() {
             arguments[self.length_index] = left;
             return CutTransfer {

@@ -249,7 +249,8 @@ impl World {
     ) -> Result<Self, WorldError> {
         check_names("nodes", blueprints.iter().map(|node| &node.name))?;
         check_names("networks", networks.iter().map(|network| &network.name))?;
-        let (mut members, mut nodes) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut nodes = Vec::new();
         for blueprint in blueprints {
             let NodeBlueprint {
                 name,

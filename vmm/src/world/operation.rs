@@ -117,7 +117,8 @@ impl World {
 
     fn write_back(&mut self, node: usize, is_kept: impl Fn(u64) -> bool) -> Result<(), WorldError> {
         self.catch_up(node)?;
-        let (mut index, mut numbers) = (0, 0..);
+        let mut index = 0;
+        let mut numbers = 0..;
         while let Some(disk) = self.nodes[node].disk_mut(index) {
             for (page, number) in disk.changed_pages().into_iter().zip(&mut numbers) {
                 if is_kept(number) {
