@@ -42,7 +42,8 @@ impl PageContent<'_> {
     /// Returns one bit per line in which `page` differs from this content, or `None` if more than
     /// `limit` lines differ.
     pub fn differences(&self, page: &PageBytes, limit: u32) -> Option<u64> {
-        let (mut all, mut count) = (0, 0);
+        let mut all = 0;
+        let mut count = 0;
         let lines = page.as_chunks().0.iter().zip(self.wanted());
         for (index, (line, wanted)) in lines.enumerate() {
             if differ(line, wanted) {

@@ -301,8 +301,8 @@ impl Cpu {
         {
             return Ok(NextBlock::Compiled(target));
         }
-        self.find_block(linear, key, link.filter(|_| stays))
-            .map(NextBlock::Decoded)
+        let link = if stays { link } else { None };
+        self.find_block(linear, key, link).map(NextBlock::Decoded)
     }
 
     /// Finds or decodes the block with `key` at `linear`, and stores it in `link` of the previous
@@ -470,7 +470,9 @@ impl Cpu {
         }
         // SAFETY: as above.
         let cut = {
-            let (count, ram, mode) = (self.budget as u8, self.ram, self.mode);
+            let count = self.budget as u8;
+            let ram = self.ram;
+            let mode = self.mode;
             // SAFETY: as above.
             let all = self
                 .code()

@@ -110,7 +110,8 @@ impl Tlb {
             self.counts[privilege(position)] -= 1;
             self.clear_fast_entry(position);
         }
-        (self.entries[position], self.spans[position]) = (entry, span);
+        self.entries[position] = entry;
+        self.spans[position] = span;
         if let Some(new) = self.entry_snapshot(position) {
             let digest = &mut self.digests[usize::from(span & GLOBAL != 0)];
             *digest = digest.wrapping_add(new.digest());
