@@ -4,9 +4,10 @@
 mod fresh_boots;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
+
+use crate::program::{self, output_text};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -15,7 +16,7 @@ fn root() -> PathBuf {
 /// Runs an example with one seed and returns its exit code and what it printed.
 fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
     let out = ScratchDir::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command
         .arg("run")
         .arg(root().join("scenarios").join(file))
@@ -27,9 +28,8 @@ fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
     let output = command.output().expect("start the command");
     let junit = std::fs::read_to_string(out.path().join("junit.xml")).unwrap_or_default();
     let text = format!(
-        "{}{}\n{} bytes of junit.xml",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
+        "{}\n{} bytes of junit.xml",
+        output_text(&output),
         junit.len()
     );
     (output.status.code(), text)
@@ -96,7 +96,7 @@ fn one_combination_of_the_matrix_and_one_variant() {
 #[test]
 fn explored_races() {
     let out = ScratchDir::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.arg("explore");
     command.arg(root().join("scenarios").join("10-explore-races.kdl"));
     command

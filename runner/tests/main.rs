@@ -10,5 +10,6 @@ mod library;
 mod machines;
 mod nix;
 mod outside;
+mod program;
 mod runs;
 mod servers;

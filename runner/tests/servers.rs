@@ -6,10 +6,11 @@ mod found;
 mod tls;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 use serde_json::{Map, Value};
+
+use crate::program::{self, output_text};
 
 const SQL_GENERATORS: &str =
     "register cas-register set counter bank list-append rw-register queue unique-ids";
@@ -21,7 +22,7 @@ fn scenario(name: &str) -> PathBuf {
 /// Runs seeds until one fails, asserts the exit code, and returns the output.
 fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
     let out = ScratchDir::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.arg("run").arg(file).arg("--out").arg(out.path());
     command.args([
         "--seeds",
@@ -38,7 +39,7 @@ fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
         .arg(&json)
         .output()
         .unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = output_text(&output);
     assert_eq!(output.status.code(), Some(code), "{text}");
     if code == 0 && seeds == "1..20" {
         assert_every_action_succeeded(

@@ -22,7 +22,7 @@ fn check(command: &mut Command) -> (i32, Vec<String>, Value) {
 #[ignore = "merge: needs the tiny kernel"]
 fn linux_boots_ten_times_and_what_the_host_cannot_run_does_not_pass() {
     // With the shared cache, which has the kernel.
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     let (code, results, report) = check(command.args(["doctor", "--full", "--kernel", "tiny"]));
     assert_eq!(results[..2], ["passed"; 2], "{report:#}");
     if report["runs_linux"] == false {

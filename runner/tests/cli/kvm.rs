@@ -291,10 +291,10 @@ fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
 /// Runs `script` in private user and mount namespaces, where it can replace /dev; `$CHAOSRUN` is
 /// the binary. Returns `None` if the host does not allow such namespaces.
 fn run_with_private_dev(dir: &TestDir, script: &str) -> Option<Output> {
-    let mut command = Command::new("unshare");
+    let mut command = program::command_of("unshare");
     command
         .args(["--user", "--map-root-user", "--mount", "sh", "-ec", script])
-        .env("CHAOSRUN", env!("CARGO_BIN_EXE_chaosrun"))
+        .env("CHAOSRUN", program::BINARY)
         .env("XDG_CACHE_HOME", dir.path("cache"))
         .current_dir(dir.directory.path());
     let able = Command::new("unshare")

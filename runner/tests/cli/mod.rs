@@ -7,6 +7,8 @@ use std::process::{Command, Output, Stdio};
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program;
+
 pub mod bare;
 mod doctor_full;
 mod kernels;
@@ -48,11 +50,9 @@ impl TestDir {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut command = program::command();
         command.args(args).current_dir(self.directory.path());
-        command
-            .env("XDG_CACHE_HOME", self.path("cache"))
-            .env("NO_COLOR", "1");
+        command.env("XDG_CACHE_HOME", self.path("cache"));
         command
     }
 

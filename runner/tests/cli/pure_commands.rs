@@ -5,6 +5,9 @@ use std::process::Output;
 
 use chaosrun_test_support::ScratchDir;
 
+use super::stdout;
+use crate::program;
+
 const RAFT: &str = r#"scenario "raft" schema=1 {
     tag "slow" "network"
     kernel "debian"
@@ -55,16 +58,11 @@ fn write(path: &Path, text: &str) {
 }
 
 fn chaosrun(dir: &Path, arguments: &[&str]) -> Output {
-    std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+    program::command()
         .args(arguments)
         .current_dir(dir)
-        .env("NO_COLOR", "1")
         .output()
         .expect("start chaosrun")
-}
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn stderr(output: &Output) -> String {

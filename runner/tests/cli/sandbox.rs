@@ -244,10 +244,10 @@ fn an_old_kernel_gives_a_note_and_enforces_the_rest() {
 fn named_files_behave_as_without_the_sandbox() {
     let Some(dir) = project() else { return };
     fs::write(dir.path("summary"), "earlier step\n").unwrap();
-    let mut command = Command::new("sh");
+    let mut command = program::command_of("sh");
     let script = r#""$0" bare.kdl --out out --json /dev/fd/7 --ctrf new/dir/ctrf.json 7>copy.json"#;
     command
-        .args(["-c", script, env!("CARGO_BIN_EXE_chaosrun")])
+        .args(["-c", script, program::BINARY])
         .current_dir(dir.path("."));
     command.env("XDG_CACHE_HOME", dir.path("cache")).envs([
         ("GITHUB_ACTIONS", "true"),

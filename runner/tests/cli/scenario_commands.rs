@@ -1,9 +1,10 @@
 //! Output, errors and exit codes of `check`, `plan`, `fmt` and `explain`.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
+
+use crate::program;
 
 /// Creates a directory with a valid scenario in both syntaxes, the binary that it needs, and an
 /// invalid scenario.
@@ -35,10 +36,9 @@ struct CommandResult {
 }
 
 fn chaosrun(dir: &Path, args: &[&str], env: &[(&str, &str)]) -> CommandResult {
-    let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+    let output = program::command()
         .args(args)
         .current_dir(dir)
-        .env_remove("GITHUB_ACTIONS")
         .env("XDG_CACHE_HOME", dir.join("cache"))
         .envs(env.iter().copied())
         .output()

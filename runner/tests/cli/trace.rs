@@ -12,23 +12,14 @@ use serde_json::Value;
 use super::kvm::{doctor, has_kvm};
 use super::*;
 
-const CHAOSRUN: &str = env!("CARGO_BIN_EXE_chaosrun");
-
 /// A shell command that runs the test's guest.
 const BOOT: &str = "chaosrun boot ./guest --engine kvm";
 
 /// A shell that runs `script` with chaosrun on its `PATH`.
 fn shell(dir: &TestDir, script: &str) -> Command {
-    let binaries = std::path::Path::new(CHAOSRUN).parent().unwrap().display();
-    let mut command = Command::new("sh");
+    let mut command = program::shell();
     command.args(["-ec", script]).current_dir(dir.path(""));
-    command.env(
-        "PATH",
-        format!("{binaries}:{}", std::env::var("PATH").unwrap()),
-    );
-    command
-        .env("XDG_CACHE_HOME", dir.path("cache"))
-        .env("NO_COLOR", "1");
+    command.env("XDG_CACHE_HOME", dir.path("cache"));
     command
 }
 

@@ -3,7 +3,6 @@
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Command, Output};
 use std::sync::LazyLock;
 
 use chaosrun_test_support::ScratchDir;
@@ -12,8 +11,7 @@ use regex::{Captures, Regex};
 use crate::docs::assert_no_problems;
 use crate::docs::page::{CodeBlock, Page};
 use crate::docs::repository::{REPOSITORY, root};
-
-const CHAOSRUN: &str = env!("CARGO_BIN_EXE_chaosrun");
+use crate::program::{self, output_text};
 
 /// The repository's directories that a page's commands can use.
 const LINKED: [&str; 3] = ["scenarios", "guests", "sdk"];
@@ -43,27 +41,18 @@ fn commands(block: &CodeBlock) -> Vec<String> {
         .collect()
 }
 
-fn printed(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
-
 /// Runs a command with the built chaosrun on `PATH`, checks its exit code and returns its output.
 fn run(directory: &Path, command: &str, expected: i32) -> Result<String, String> {
     let shortened = ROUNDS.replace_all(command, |found: &Captures<'_>| {
         let rounds: u32 = found[1].parse().expect(command);
         format!("--rounds {}", rounds.div_ceil(ROUNDS_DIVISOR))
     });
-    let binaries = Path::new(CHAOSRUN).parent().unwrap().display();
-    let output = Command::new("sh")
+    let output = program::shell()
         .args(["-euc", &shortened])
-        .env(
-            "PATH",
-            format!("{binaries}:{}", std::env::var("PATH").unwrap()),
-        )
         .current_dir(directory)
         .output()
         .expect("sh starts");
-    let text = printed(&output);
+    let text = output_text(&output);
     match output.status.code() {
         Some(code) if code == expected => Ok(text),
         code => Err(format!(
@@ -136,13 +125,13 @@ fn run_page(page: &Page) -> Result<(), String> {
 fn parse(command: &str) -> Result<(), String> {
     let words = shlex::split(command).ok_or("unbalanced quotes")?;
     let is_operator = |word: &&String| word.starts_with(['|', '&', '<', '>']);
-    let output = Command::new(CHAOSRUN)
+    let output = program::command()
         .args(words[1..].iter().take_while(|word| !is_operator(word)))
         .env("CHAOSRUN_LOG", "not=a=filter")
         .current_dir(root())
         .output()
         .expect("chaosrun starts");
-    let text = printed(&output);
+    let text = output_text(&output);
     let is_help = output.status.success() && text.contains("Usage:");
     match is_help || text.contains("chaosrun::cli::log_filter") {
         true => Ok(()),

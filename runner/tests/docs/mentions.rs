@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 
 use crate::docs::repository::{REPOSITORY, root};
+use crate::program;
 
 fn exists(command: &str) -> bool {
-    let mut help = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut help = program::command();
     help.args([command, "-h"])
         .output()
         .unwrap()

@@ -1,11 +1,11 @@
 //! Comparisons of each example's runs with cached boots and with executed ones.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 
 use super::root;
+use crate::program;
 
 #[test]
 #[ignore = "executes hundreds of boots"]
@@ -74,7 +74,7 @@ fn assert_all_same(dir: &str) {
 fn assert_same(file: &Path) {
     let [once, fresh] = ["once", "fresh"].map(|boot| {
         let out = ScratchDir::new();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut command = program::command();
         command.arg("run").arg(file).arg("--out").arg(out.path());
         command.args([
             "--seeds",

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::cli::released::releases_with_models;
+use crate::program::{self, output_text};
 use crate::runs::stacks::{ENGINE, busybox_image};
 
 /// Each scenario in `inputs`, the first model that can compile it, and whether it is also run.
@@ -32,8 +33,6 @@ const CASES: &[(&str, u32, bool)] = &[
     ("checked-compose", 3, false),
     ("crash-test", 3, true),
 ];
-
-const CURRENT: &str = env!("CARGO_BIN_EXE_chaosrun");
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -81,7 +80,7 @@ impl Inputs {
             self.0.path().display(),
             std::env::var("PATH").unwrap()
         );
-        let mut command = Command::new(program);
+        let mut command = program::command_of(program);
         command.current_dir(self.0.path()).env("PATH", search_path);
         command.env("CHAOSRUN_CONTAINER_ENGINE", "docker");
         command
@@ -130,7 +129,7 @@ impl Inputs {
             .args(arguments)
             .output()
             .unwrap();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = output_text(&output);
         // Verdicts may be corrected, so any is accepted.
         assert!(matches!(output.status.code(), Some(0 | 1 | 5)), "{text}");
         let report = fs::read(self.0.path().join(case).join("report.json")).unwrap();
@@ -157,7 +156,7 @@ fn each_model_compiles_its_golden_plans() {
         let inputs = Inputs::new(Some(model), true);
         for &(case, ..) in CASES.iter().filter(|(_, since, _)| *since <= model) {
             let file = file_of(case, model);
-            let plan = inputs.plan(CURRENT.as_ref(), case);
+            let plan = inputs.plan(program::BINARY.as_ref(), case);
             if writes(model, new_cases.iter().all(|(new, ..)| *new != case)) {
                 let _ = fs::remove_file(&file);
                 if previous.get(case) != Some(&plan) {
@@ -217,7 +216,7 @@ fn each_model_reaches_its_golden_state_hashes() {
             .filter(|(_, since, runs)| *since <= model && *runs)
         {
             let (key, programs) = (format!("model {model}: {case}"), host_programs(case, model));
-            let run = || inputs.state_hash(CURRENT.as_ref(), case);
+            let run = || inputs.state_hash(program::BINARY.as_ref(), case);
             if writes(model, golden.contains_key(&key)) {
                 golden.insert(
                     key,
@@ -245,7 +244,10 @@ fn each_model_compiles_and_runs_the_cases_as_its_release_does() {
     for (release, model) in releases_with_models() {
         // Not every release can read locks or pin a model.
         let (old, new) = (Inputs::new(None, false), Inputs::new(Some(model), false));
-        let sides = [(&old, programs.join(release)), (&new, CURRENT.into())];
+        let sides = [
+            (&old, programs.join(release)),
+            (&new, program::BINARY.into()),
+        ];
         for &(case, _, runs) in CASES.iter().filter(|(_, since, _)| *since <= model) {
             let [then, now] = sides
                 .each_ref()

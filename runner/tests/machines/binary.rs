@@ -2,8 +2,10 @@
 
 use std::fs::File;
 use std::io::{Read, Seek};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
+
+use crate::program;
 
 /// The polling interval for the child's exit. [`MAX_POLLS`] of them make two minutes, far more than
 /// any test here needs.
@@ -59,8 +61,8 @@ impl Run {
 
 /// Returns a command that runs the binary with `args`.
 pub fn chaosrun<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command.args(args).env("NO_COLOR", "1").stdin(Stdio::null());
+    let mut command = program::command();
+    command.args(args);
     command
 }
 

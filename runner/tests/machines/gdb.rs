@@ -5,13 +5,14 @@ use std::fs;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Child, ChildStderr, Stdio};
 use std::time::Duration;
 
 use chaosrun_test_support::ScratchDir;
 
 use super::packages;
 use super::programs;
+use crate::program;
 
 /// Runs a program until it aborts, and returns the directory with the recording.
 fn crashed(program: &Path) -> std::path::PathBuf {
@@ -28,7 +29,7 @@ fn crashed(program: &Path) -> std::path::PathBuf {
         program.display()
     );
     fs::write(dir.join("bank.kdl"), scenario).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.args(["run", "bank.kdl", "--replay", "none", "--out", "out"]);
     let output = command.current_dir(dir).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -38,7 +39,7 @@ fn crashed(program: &Path) -> std::path::PathBuf {
 /// Starts `chaosrun debug --gdb`. Returns the process, the rest of its stderr, and the gdb command
 /// line that it printed.
 pub fn start_server(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
-    let mut server = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+    let mut server = program::command()
         .args(["debug", "--gdb=127.0.0.1:0"])
         .arg(recording)
         .stderr(Stdio::piped())
@@ -253,7 +254,7 @@ fn gdb_finds_a_program_and_its_libraries_by_itself() {
     run duration="1s"
 }"#;
     fs::write(scratch.path().join("sleeps.kdl"), scenario).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.args(["run", "sleeps.kdl", "--record", "--replay", "none", "--out"]);
     let output = command.arg("out").current_dir(&scratch).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
@@ -271,7 +272,7 @@ fn gdb_shows_the_backtrace_of_a_failed_assertion_in_a_crate() {
     let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let out = scratch.path().join("out");
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs/raft-bugs.kdl");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.args([
         "run",
         "--seed",

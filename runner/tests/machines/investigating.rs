@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::gdb::{assert_in_order, gdb, start_server};
 use super::programs;
+use crate::program;
 
 const RESTART: &str = r#"faults { at "100ms" { kill "n" restart-after="50ms"; }; quiet "0s"; }"#;
 
@@ -52,7 +53,7 @@ impl Suspect {
 
     fn invoke(&self, line: &str, input: &str) -> Output {
         fs::write(self.path("input"), input).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut command = program::command();
         command
             .args(shlex::split(line).unwrap())
             .current_dir(&self.0);

@@ -3,11 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 
 use super::programs;
+use crate::program::{self, output_text};
 
 const PASSED: Option<i32> = Some(0);
 const PROPERTY_FAILED: Option<i32> = Some(1);
@@ -29,17 +29,13 @@ fn search(program: &Path, args: &str, rounds: &str) -> (Option<i32>, String) {
     );
     let file = dir.join("bank.kdl");
     fs::write(&file, scenario).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command
         .arg("explore")
         .arg(file)
         .args(["--rounds", rounds, "--out"]);
     let output = command.arg(dir.join("out")).output().unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    (
-        output.status.code(),
-        String::from_utf8_lossy(&text).into_owned(),
-    )
+    (output.status.code(), output_text(&output))
 }
 
 fn assert_race_found(program: &Path) {

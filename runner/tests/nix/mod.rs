@@ -17,6 +17,8 @@ use chaosrun::artifact::guest::{self, GuestCrate};
 use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_test_support::ScratchDir;
 
+use crate::program;
+
 /// The repository root.
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -71,7 +73,7 @@ impl NixEnv {
         let kernel = store.kernel("tiny").expect("build the kernel");
         let kernel = kernel.read().expect("read the kernel");
         self.package("chaosrun-tiny/vmlinux", &kernel);
-        let chaosrun = fs::read(env!("CARGO_BIN_EXE_chaosrun")).expect("read the chaosrun binary");
+        let chaosrun = fs::read(program::BINARY).expect("read the chaosrun binary");
         self.package("chaosrun/bin/chaosrun", &chaosrun);
     }
 

@@ -8,6 +8,7 @@ use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
 use crate::outside::python;
+use crate::program;
 
 const PYTHON: &str = r#"
 import sys, time
@@ -63,7 +64,7 @@ fn assert_is_heard(dir: &Path, guest: &str) {
 }}"#
         );
         fs::write(dir.join("test.kdl"), scenario).unwrap();
-        let mut chaosrun = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut chaosrun = program::command();
         chaosrun.args([
             "run", "test.kdl", "--replay", "none", "--out", "out", "--seed", seed,
         ]);

@@ -7,6 +7,8 @@ use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program;
+
 /// Returns the archive URLs of the host's apt, without trailing slashes.
 fn archives() -> Vec<String> {
     let mut apt = Command::new("apt-get");
@@ -63,7 +65,7 @@ fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
     run duration="100ms"
 }"#;
     fs::write(target.path().join("suite.kdl"), scenario).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command
         .args(["run", "suite.kdl", "--replay", "none"])
         .env("CHAOSRUN_SNAPSHOTS", format!("http://{address}"))

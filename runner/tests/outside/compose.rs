@@ -7,6 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program;
+
 /// The exit code of each command on the page.
 const EXIT_CODES: [i32; 7] = [0, 0, 0, 1, 1, 0, 0];
 
@@ -57,18 +59,10 @@ fn the_tutorial_finds_the_planted_bug_and_the_fix_passes() {
     let commands =
         Vec::from_iter(blocks.flat_map(|block| block.lines().take_while(|line| *line != "```")));
     assert_eq!(commands.len(), EXIT_CODES.len());
-    let binaries = Path::new(env!("CARGO_BIN_EXE_chaosrun"))
-        .parent()
-        .unwrap()
-        .display();
     for (command, code) in commands.into_iter().zip(EXIT_CODES) {
-        let output = Command::new("sh")
+        let output = program::shell()
             .args(["-c", &format!("{command} 2>&1")])
             .current_dir(dir.path().join("compose"))
-            .env(
-                "PATH",
-                format!("{binaries}:{}", std::env::var("PATH").unwrap()),
-            )
             .envs([
                 ("REGISTRY", address.as_str()),
                 ("CHAOSRUN_CONTAINER_ENGINE", "none"),
@@ -88,7 +82,7 @@ fn the_tutorial_finds_the_planted_bug_and_the_fix_passes() {
 #[test]
 fn the_tutorials_stack_is_valid_and_imports_with_all_its_services() {
     let [checked, imported] = ["check", "import"].map(|command| {
-        let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+        let output = program::command()
             .args([command, "docker-compose.yaml"])
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/compose"))
             .envs([

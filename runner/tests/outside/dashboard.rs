@@ -9,6 +9,7 @@ use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 
 use crate::outside::browser::{Browser, address};
+use crate::program;
 
 /// What a search's dashboard and report open on.
 const SEARCH_OVERVIEW: [&str; 3] = ["#findings td", "#growth polyline", "#call-sites p"];
@@ -46,7 +47,7 @@ fn the_dashboard_follows_a_search_from_start_to_report() {
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
     );
-    let mut explore = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut explore = program::command();
     explore.args([
         "explore",
         scenario,
@@ -120,7 +121,7 @@ fn runs_with_many_seeds_are_shown_as_they_end() {
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
     );
-    let mut run = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut run = program::command();
     run.args(["run", scenario, "-E", "scenario(=raft-bugs[double_vote])"]);
     // The sweep runs until it is interrupted.
     run.args([
@@ -181,7 +182,7 @@ fn a_thousand_workers_are_shown_with_the_excluded_first() {
     let header = json!({ "name": "sweep", "file": "sweep.kdl", "runs": 10 });
     write("progress.jsonl", header);
     write("workers.json", large_fleet(true));
-    let mut dashboard = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut dashboard = program::command();
     dashboard.args(["dashboard", "--listen", "127.0.0.1:0"]);
     let (_dashboard, url, _) = started(dashboard.arg(dir.path()));
     let mut browser = Browser::new(390, 800);

@@ -11,6 +11,8 @@ use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program;
+
 fn apt(dir: &Path, args: &[&str]) {
     let mut apt = Command::new("apt-get");
     for option in [
@@ -85,7 +87,7 @@ fn a_host_without_apt_runs_the_same_as_one_with_apt() {
     )
     .unwrap();
     let run = |name: &str, variables: &[(&str, &str)]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut command = program::command();
         command.args(["hello.kdl", "--replay", "none", "--out", name]);
         command.env(
             "XDG_CACHE_HOME",

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 
 use chaosrun::outcome::event::{RunEvent, RunEventKind};
@@ -15,6 +14,7 @@ use serde_json::json;
 
 use crate::outside::browser::{Browser, address};
 use crate::outside::python;
+use crate::program;
 
 /// The scenario of the report: a planted bug that most seeds trigger.
 const REPORT: &str = "scenario(=raft-bugs[double_vote])";
@@ -28,7 +28,7 @@ pub fn report() -> &'static Path {
             env!("CARGO_MANIFEST_DIR"),
             "/../scenarios/bugs/raft-bugs.kdl"
         );
-        let mut run = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut run = program::command();
         run.arg(scenario)
             .args(["-E", REPORT, "--seeds", "1..4", "--replay", "none", "--out"]);
         let output = run.arg(&dir).output().expect("start chaosrun");

@@ -1,7 +1,5 @@
 //! Actions and drawn settings, from a sweep through a search to a minimized finding.
 
-use std::process::Command;
-
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// Only `compact` breaks anything, and only with the smaller size.
@@ -55,11 +53,9 @@ fn a_finding_has_only_the_action_that_it_needs_and_the_setting_that_was_drawn() 
         "{finding}"
     );
     // A fix is checked with the finding's setting.
-    let mut current = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    current
-        .current_dir(project.path(""))
-        .args(["reproduce", "out/findings/001", "--current"]);
-    project.execute(&mut current).exits(PROPERTY_FAILED);
+    project
+        .invoke(&["reproduce", "out/findings/001", "--current"])
+        .exits(PROPERTY_FAILED);
 }
 
 #[test]

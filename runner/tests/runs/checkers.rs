@@ -1,7 +1,6 @@
 //! History checkers, fed from inside a guest.
 
 use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
-use crate::runs::output_dir::chaosrun;
 
 /// Records the same lost update in two histories, a third history in which nothing completes, and a
 /// fourth that no property checks.
@@ -89,7 +88,7 @@ exec sleep 1000
     let file = result.out.join("histories/strict.json");
     let check = |options: &[&str]| {
         let command = ["history", "check", file.to_str().unwrap()];
-        chaosrun(&project, &[&command, options].concat())
+        project.invoke(&[&command, options].concat())
     };
     check(&["--model=set"])
         .exits(PROPERTY_FAILED)
@@ -138,7 +137,7 @@ fn a_search_does_not_pass_if_a_history_is_undecided_in_some_timelines() {
         "--rounds=1",
         "--branches=16",
     ];
-    let result = chaosrun(&project, &[&search[..], &["--seed", &seed]].concat());
+    let result = project.invoke(&[&search[..], &["--seed", &seed]].concat());
     result
         .exits(INCONCLUSIVE)
         .has_verdict("linearizable: h", "pass");

@@ -9,7 +9,6 @@ use std::sync::LazyLock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use regex::bytes::{Captures, Regex};
 
-use crate::runs::exploring::chaosrun;
 use crate::runs::harness::{Project, RunResult};
 
 /// The files that describe how a campaign ran rather than its result.
@@ -33,10 +32,7 @@ static EMBEDDED_RUN: LazyLock<Regex> =
 
 /// Runs chaosrun with arguments that are separated by spaces.
 pub fn invoke(project: &Project, line: &str) -> RunResult {
-    project.execute(&mut chaosrun(
-        project,
-        &Vec::from_iter(line.split_whitespace()),
-    ))
+    project.invoke(&Vec::from_iter(line.split_whitespace()))
 }
 
 /// The contents of an output directory, by relative path.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::runs::exploring::{chaosrun, puzzle, search_state};
+use crate::runs::exploring::{puzzle, search_state};
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project, guest};
 
 #[test]
@@ -14,10 +14,7 @@ fn coverage_alone_solves_the_safe_puzzle_by_redrawing_decisions() {
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/safe.kdl");
     let project = Project::new("");
     let search = |coverage| {
-        let mut command = chaosrun(
-            &project,
-            &["explore", "--out", "out", "--coverage", coverage],
-        );
+        let mut command = project.chaosrun(&["explore", "--out", "out", "--coverage", coverage]);
         project.execute(command.arg(&scenario))
     };
     let edges = ["sancov", "cpu"].map(|coverage| {

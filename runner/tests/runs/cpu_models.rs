@@ -6,6 +6,7 @@ use std::process::Command;
 
 use chaosrun_test_support::{HostFeature, not_checked};
 
+use crate::program;
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// A C program that uses FMA and LZCNT often enough to reach the JIT.
@@ -59,7 +60,7 @@ fn node(keys: &str) -> Project {
 fn nodes_have_x86_64_v3_whatever_the_host_has_unless_they_say_otherwise() {
     let project = node("");
     project.run(&["--record"]).exits(PASSED);
-    let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut again = program::command();
     again
         .args(["reproduce", "--boot", "fresh"])
         .arg(project.path("out"));

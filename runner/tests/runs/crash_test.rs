@@ -13,6 +13,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::program::{self, output_text};
 
 const USAGE: Option<i32> = Some(2);
 
@@ -35,15 +36,10 @@ impl CrashResult {
 }
 
 fn chaosrun(project: &Project, arguments: &[&str]) -> CrashResult {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = project.chaosrun(arguments);
     // cargo sets this variable to its own directories, and a crash test would pass it on.
-    let output = command
-        .env_remove("LD_LIBRARY_PATH")
-        .current_dir(project.path(""))
-        .args(arguments)
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).replace('│', " ");
+    let output = command.env_remove("LD_LIBRARY_PATH").output().unwrap();
+    let text = output_text(&output).replace('│', " ");
     let document: Value =
         serde_json::from_slice(&fs::read(project.path("all.json")).unwrap_or_default())
             .unwrap_or_default();
@@ -142,10 +138,7 @@ fn with_template(language: &str, name: &str) -> Project {
     let project = Project::new("");
     build(
         &project,
-        &format!(
-            "'{}' sdk {language} --adapter > {name}",
-            env!("CARGO_BIN_EXE_chaosrun")
-        ),
+        &format!("'{}' sdk {language} --adapter > {name}", program::BINARY),
     );
     project
 }

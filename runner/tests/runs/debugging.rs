@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
+use crate::program::{self, output_text};
 use crate::runs::harness::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, guest};
-use crate::runs::recordings::{chaosrun, output_text};
+use crate::runs::recordings::chaosrun;
 
 const USAGE: Option<i32> = Some(2);
 
@@ -172,7 +173,7 @@ fn a_session_shows_faults_nodes_and_events_at_each_time() {
         rest = &rest[found + text.len()..];
     }
     // Commands can also come from stdin.
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command
         .arg("debug")
         .arg(&recording)

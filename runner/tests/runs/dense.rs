@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::runs::exploring::{chaosrun, race, search_state};
+use crate::runs::exploring::{race, search_state};
 use crate::runs::harness::{PASSED, Project};
 
 fn store(without: &str, rest: &str) -> Project {
@@ -117,10 +117,7 @@ fn a_default_search_finds_a_reply_before_its_sync_and_makes_it_a_small_scenario(
 #[ignore = "takes over 10 CPU seconds"]
 fn a_sound_store_passes_with_any_workers_and_across_a_resume() {
     let project = store("", "explore rounds=2 branches=3");
-    let result = project.execute(&mut chaosrun(
-        &project,
-        &["test.kdl", "--jobs", "1", "--out", "out"],
-    ));
+    let result = project.invoke(&["test.kdl", "--jobs", "1", "--out", "out"]);
     let report = result.exits(PASSED).prints("after new writes").report();
     let branches = &report["exploration"]["arms"]["dense"]["branches"];
     assert_eq!(branches, 5, "{:#}", report["exploration"]);
@@ -134,7 +131,7 @@ fn a_sound_store_passes_with_any_workers_and_across_a_resume() {
         &first[..],
         &["resume", "other", "--rounds", "2", "--jobs", "2"],
     ] {
-        project.execute(&mut chaosrun(&project, args)).exits(PASSED);
+        project.invoke(args).exits(PASSED);
     }
     assert!(search_state(&project.path("out")) == search_state(&project.path("other")));
 }
@@ -150,6 +147,6 @@ fn a_dense_seed_is_the_same_from_the_cached_start_of_a_plain_one() {
     let project = store("", &format!("{slow}; faults {{ dense }}"));
     project.run(&["--record"]).exits(PASSED);
     // A replay starts from power-on.
-    let replayed = project.execute(&mut chaosrun(&project, &["replay", "out"]));
+    let replayed = project.invoke(&["replay", "out"]);
     replayed.exits(PASSED).prints("matches the recorded run");
 }

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use chaosrun::explore::checkpoint::SearchCheckpoint;
@@ -37,16 +37,6 @@ pub fn puzzle(name: &str, node: &str, explore: &str) -> Project {
 /// row.
 pub fn maze(explore: &str) -> Project {
     puzzle("maze", "", &format!(r#"checkpoint-every="20ms" {explore}"#))
-}
-
-/// Returns a command that runs chaosrun in `project` with exactly these arguments.
-pub fn chaosrun(project: &Project, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command
-        .current_dir(project.path("."))
-        .stdin(Stdio::null())
-        .args(args);
-    command
 }
 
 /// Returns the search state from `checkpoint.json`.
@@ -106,10 +96,7 @@ fn a_lost_update_is_found_by_preempting_before_stores() {
     let project = puzzle("lost-update", r#"vcpus 2; interleave "pct""#, explore);
     project.run(&[]).exits(PROPERTY_FAILED);
     let events = |options: &[&str]| {
-        let mut again = chaosrun(
-            &project,
-            &["out/findings/001/scenario.kdl", "--out", "again"],
-        );
+        let mut again = project.chaosrun(&["out/findings/001/scenario.kdl", "--out", "again"]);
         project.execute(again.args(options)).exits(PROPERTY_FAILED);
         fs::read(project.path("again/events.jsonl")).unwrap()
     };
@@ -124,7 +111,7 @@ pub fn race(project: &Project, property: &str) -> String {
     let finding = "out/findings/001/scenario.kdl";
     let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
     for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
-        project.execute(&mut chaosrun(project, args)).exits(PASSED);
+        project.invoke(args).exits(PASSED);
     }
     fs::read_to_string(project.path(finding)).unwrap()
 }
@@ -157,11 +144,11 @@ fn a_race_in_code_that_runs_once_is_found_by_a_second_pass() {
     let unseeded = text.replace(" schedule=", " inputs=");
     let file = "out/findings/001/unsown.kdl";
     fs::write(project.path(file), unseeded).unwrap();
-    let checked = project.execute(&mut chaosrun(&project, &["check", file]));
+    let checked = project.invoke(&["check", file]);
     checked.exits(INVALID_SCENARIO).prints("but no `schedule`");
     let is_warned_of = |text: &str| {
         fs::write(project.path(file), text).unwrap();
-        let checked = project.execute(&mut chaosrun(&project, &["check", file]));
+        let checked = project.invoke(&["check", file]);
         checked
             .stderr
             .contains("no node schedules its vCPUs by priority")
@@ -182,27 +169,25 @@ fn input_search_solves_a_maze_and_writes_a_reproducer() {
         .has_verdict("the last room is reached", "fail");
     let exploration = &result.report()["exploration"];
     assert_eq!(exploration["ended"], "the `stop-after` limit was reached");
-    let again = project.execute(&mut chaosrun(
-        &project,
-        &[
-            "out/findings/001/scenario.kdl",
-            "--out",
-            "again",
-            "--replay",
-            "none",
-        ],
-    ));
+    let again = project.invoke(&[
+        "out/findings/001/scenario.kdl",
+        "--out",
+        "again",
+        "--replay",
+        "none",
+    ]);
     again
         .exits(PROPERTY_FAILED)
         .prints("the last room is reached");
-    let recorded = chaosrun(&project, &["reproduce", "out/findings/001"])
+    let recorded = project
+        .chaosrun(&["reproduce", "out/findings/001"])
         .output()
         .unwrap();
     assert_eq!(recorded.status.code(), PASSED, "{recorded:?}");
     // A random search with the same budget finds nothing.
     let random = ["explore", "test.kdl", "--mode", "random", "--out", "out"];
     project
-        .execute(&mut chaosrun(&project, &random))
+        .invoke(&random)
         .exits(PASSED)
         .prints("all rounds were completed");
 }
@@ -214,7 +199,7 @@ fn a_search_finds_data_loss_only_in_stores_that_are_not_durable() {
     let project = Project::new("");
     let search = |variant: &str, rounds: &str| {
         let filter = format!("scenario({variant})");
-        let mut command = chaosrun(&project, &["explore", "--out", "out", "--rounds", rounds]);
+        let mut command = project.chaosrun(&["explore", "--out", "out", "--rounds", rounds]);
         project.execute(command.args(["-E", &filter]).arg(&scenario))
     };
     for wrong in ["unsynced", "directory", "early"] {
@@ -258,7 +243,7 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
             "--search-seed",
             &seed.to_string(),
         ];
-        let result = project.execute(&mut chaosrun(&project, &args));
+        let result = project.invoke(&args);
         let is_by_kill = |number| {
             let text = result.file(&format!("findings/{number:03}/scenario.kdl"));
             String::from_utf8(text).unwrap().contains("{ kill ")
@@ -280,10 +265,10 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 fn minimize_honors_out_but_never_overwrites_its_recording() {
     let project = lossy_store("400ms", r#"run duration="1s""#);
     project.run(&[]).exits(PROPERTY_FAILED);
-    let seeded = project.execute(&mut chaosrun(&project, &["minimize", "out", "--seed", "2"]));
+    let seeded = project.invoke(&["minimize", "out", "--seed", "2"]);
     seeded.exits(USAGE).prints("chaosrun::minimize::seeds");
     for (out, used) in [("out", "out/minimal"), ("elsewhere", "elsewhere")] {
-        project.execute(&mut chaosrun(&project, &["minimize", "out", "--out", out]));
+        project.invoke(&["minimize", "out", "--out", out]);
         assert!(
             project
                 .path(used)
@@ -303,13 +288,13 @@ fn minimize_removes_unrelated_nodes() {
     );
     project.run(&[]).exits(PROPERTY_FAILED);
     project
-        .execute(&mut chaosrun(&project, &["minimize", "out"]))
+        .invoke(&["minimize", "out"])
         .prints("does not need idle1");
     let found = project.path("out/minimal/findings/001");
     let has = |node: &str| found.join(format!("consoles/{node}.log")).exists();
     assert_eq!(["n1", "idle1", "idle2"].map(has), [true, false, false]);
     project
-        .execute(chaosrun(&project, &["reproduce"]).arg(&found))
+        .execute(project.chaosrun(&["reproduce"]).arg(&found))
         .exits(PASSED);
 }
 
@@ -333,9 +318,7 @@ fn minimize_keeps_a_node_whose_absence_causes_the_failure() {
 }"#,
     );
     project.run(&[]).exits(PROPERTY_FAILED);
-    project
-        .execute(&mut chaosrun(&project, &["minimize", "out"]))
-        .prints("needs 1 of 1");
+    project.invoke(&["minimize", "out"]).prints("needs 1 of 1");
     assert!(
         project
             .path("out/minimal/findings/001/consoles/n2.log")
@@ -351,14 +334,9 @@ fn storms_and_ambushes_are_deterministic_across_restores() {
             r#"run duration="3500ms" stop-on-failure=#false {{ fork "30ms" faults=3 {manner}; }}"#
         ));
         let verify = ["verify", "test.kdl", "--restore", "-n", "2"];
-        project.execute(&mut chaosrun(&project, &verify)).exits(PASSED);
+        project.invoke(&verify).exits(PASSED);
         let events = String::from_utf8(project.run(&[]).file("events.jsonl")).unwrap();
-        project
-            .execute(&mut chaosrun(
-                &project,
-                &["reproduce", "out", "--boot", "fresh"],
-            ))
-            .exits(PASSED);
+        project.invoke(&["reproduce", "out", "--boot", "fresh"]).exits(PASSED);
         let first = events
             .lines()
             .find(|line| line.contains("fault_injector"))
@@ -375,7 +353,7 @@ fn storms_and_ambushes_are_deterministic_across_restores() {
 #[ignore = "merge: needs the tiny kernel"]
 fn a_search_does_not_depend_on_workers_resumption_or_a_kill() {
     let project = maze(r#"mode="hybrid" rounds=20 branches=5 stop-after=0 minimize=#false"#);
-    let run = |args: &[&str]| project.execute(&mut chaosrun(&project, args));
+    let run = |args: &[&str]| project.invoke(args);
     run(&["explore", "test.kdl", "-j", "1", "--out", "one"]);
     let one = search_state(&project.path("one"));
     assert_eq!(one["rounds"].as_array().map(Vec::len), Some(20), "{one}");
@@ -407,7 +385,8 @@ fn a_search_does_not_depend_on_workers_resumption_or_a_kill() {
     let endless = [
         "explore", "test.kdl", "--rounds", "1000000", "--out", "killed",
     ];
-    let mut child = chaosrun(&project, &endless)
+    let mut child = project
+        .chaosrun(&endless)
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
@@ -440,7 +419,7 @@ fn a_search_without_branches_is_inconclusive_and_replaces_the_old_checkpoint() {
     let project = maze(r#"mode="inputs" rounds=1"#);
     project.run(&[]).exits(PASSED);
     let hasty = ["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"];
-    let result = project.execute(&mut chaosrun(&project, &hasty));
+    let result = project.invoke(&hasty);
     let why = result
         .exits(INCONCLUSIVE)
         .error("chaosrun::explore::no_branch");
@@ -451,10 +430,7 @@ fn a_search_without_branches_is_inconclusive_and_replaces_the_old_checkpoint() {
         "the older search state should be gone"
     );
     // It resumes like a search that was killed before its nodes were ready.
-    let result = project.execute(&mut chaosrun(
-        &project,
-        &["resume", "out", "--wall-limit", "10m"],
-    ));
+    let result = project.invoke(&["resume", "out", "--wall-limit", "10m"]);
     assert_eq!(
         result.exits(PASSED).report()["exploration"]["ended"],
         "all rounds were completed"
@@ -466,12 +442,15 @@ fn a_search_without_branches_is_inconclusive_and_replaces_the_old_checkpoint() {
 fn findings_survive_a_resume_from_another_directory_that_stops_at_once() {
     let project = lossy_store("400ms", r#"run duration="1s"; explore minimize=#false"#);
     project.run(&[]).exits(PROPERTY_FAILED);
-    let hint = project.execute(&mut chaosrun(&project, &["reproduce", "out"]));
+    let hint = project.invoke(&["reproduce", "out"]);
     hint.exits(USAGE).prints("try `out/findings/001`");
     let dir = project.path("out");
     fs::write(dir.join("findings/notes.txt"), "mine").unwrap();
-    let result = project
-        .execute(chaosrun(&project, &["resume", ".", "--wall-limit", "1ns"]).current_dir(&dir));
+    let result = project.execute(
+        project
+            .chaosrun(&["resume", ".", "--wall-limit", "1ns"])
+            .current_dir(&dir),
+    );
     result
         .exits(PROPERTY_FAILED)
         .has_verdict("monotonic: kept", "fail");
@@ -483,7 +462,7 @@ fn findings_survive_a_resume_from_another_directory_that_stops_at_once() {
 fn invalid_searches_and_resumptions_are_refused_with_their_code() {
     let project = maze(r#"mode="inputs" rounds=1 branches=2"#);
     let says = |args: &[&str], code, text: &str| {
-        let result: RunResult = project.execute(&mut chaosrun(&project, args));
+        let result: RunResult = project.invoke(args);
         result.exits(code).prints(text);
     };
     says(&["resume", "."], USAGE, "chaosrun::resume::unusable");

@@ -2,8 +2,6 @@
 //! cannot start or cannot write.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use chaosrun::campaign::{
@@ -14,7 +12,8 @@ use chaosrun::outcome::Verdict;
 use chaosrun::recording::{self, Recording};
 use serde_json::Value;
 
-use crate::runs::exploring::{chaosrun, lossy_store, maze, puzzle, race, search_state};
+use crate::program;
+use crate::runs::exploring::{lossy_store, maze, puzzle, race, search_state};
 use crate::runs::harness::{
     HOST_ERROR, INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster, guest,
 };
@@ -124,21 +123,16 @@ fn the_command_that_replays_a_failure_works_when_it_is_pasted() {
         text.replace(SEARCH, r#"run duration="1s""#),
     )
     .unwrap();
-    let dir = Path::new(env!("CARGO_BIN_EXE_chaosrun")).parent().unwrap();
-    let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
     for file in ["test.kdl", "it's plain.kdl"] {
-        let result = project.execute(&mut chaosrun(&project, &[file, "--out", "my $out"]));
+        let result = project.invoke(&[file, "--out", "my $out"]);
         result.exits(PROPERTY_FAILED);
         let report = fs::read(project.path("my $out/report.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
         let line = report["reports"][0]["findings"][0]["replay_command"]
             .as_str()
             .unwrap();
-        let mut shell = Command::new("sh");
-        let shell = shell
-            .args(["-c", line])
-            .current_dir(project.path("."))
-            .env("PATH", &path);
+        let mut shell = program::shell();
+        let shell = shell.args(["-c", line]).current_dir(project.path("."));
         project
             .execute(shell)
             .exits(PROPERTY_FAILED)
@@ -156,7 +150,7 @@ fn a_recording_has_events_and_reproduce_detects_changed_hashes_and_verdicts() {
     ));
     let result = project.run(&[]);
     let events = String::from_utf8(result.exits(PROPERTY_FAILED).file("events.jsonl")).unwrap();
-    let shown = project.execute(&mut chaosrun(&project, &["info", "out", "--events"]));
+    let shown = project.invoke(&["info", "out", "--events"]);
     let values =
         |text: &str| Vec::from_iter(text.lines().map(|line| line.parse::<Value>().unwrap()));
     assert_eq!(values(&shown.exits(PASSED).stdout), values(&events));
@@ -165,7 +159,7 @@ fn a_recording_has_events_and_reproduce_detects_changed_hashes_and_verdicts() {
         let mut recording = recording::read(&project.path("out/recording.crr")).unwrap();
         change(&mut recording);
         recording::write(&project.path("other.crr"), &recording).unwrap();
-        project.execute(&mut chaosrun(&project, &["reproduce", "other.crr"]))
+        project.invoke(&["reproduce", "other.crr"])
     };
     reproduce(&|_| {}).exits(PASSED);
     let diverged = reproduce(&|recording| recording.chain[2].chain ^= 1);

@@ -182,7 +182,7 @@ fn a_copy_of_a_project_is_checked_with_its_own_programs() {
         .status();
     assert!(copied.unwrap().success());
     edit(&project, "not ok", "ok");
-    let mut command = super::exploring::chaosrun(&project, &["check-fix", "a/out"]);
+    let mut command = project.chaosrun(&["check-fix", "a/out"]);
     project
         .execute(command.current_dir(project.path("copies")))
         .exits(PROPERTY_FAILED);

@@ -1,7 +1,6 @@
 //! Guests that flood the console, network, disk, memory or SDK channel. The run must end with
 //! bounded host memory and disk use, report what it dropped, and not pass if evidence was dropped.
 
-use crate::runs::exploring::chaosrun;
 use crate::runs::harness::{
     INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, run, with_properties,
 };
@@ -155,7 +154,7 @@ fn a_search_is_inconclusive_if_some_branches_were_rate_limited() {
     );
     let again = ["out/unjudged.kdl", "--replay", "none", "--out", "again"];
     project
-        .execute(&mut chaosrun(&project, &again))
+        .invoke(&again)
         .exits(INCONCLUSIVE)
         .prints("bad sent more than");
 }

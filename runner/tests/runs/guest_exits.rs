@@ -3,11 +3,12 @@
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program::output_text;
 use crate::runs::harness::{
     INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster, guest, run, with_properties,
     without_properties,
 };
-use crate::runs::recordings::{chaosrun, output_text};
+use crate::runs::recordings::chaosrun;
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]

@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
 use crate::cli::bare;
+use crate::program;
 
 /// Exit codes, see `chaosrun --help`.
 pub const PASSED: Option<i32> = Some(0);
@@ -112,12 +113,22 @@ impl Project {
         self.dir.path().join(name)
     }
 
+    /// Returns a command that runs chaosrun in the project with exactly these arguments.
+    pub fn chaosrun(&self, args: &[&str]) -> Command {
+        let mut command = program::command();
+        command.current_dir(self.dir.path()).args(args);
+        command
+    }
+
+    /// Runs [`Self::chaosrun`].
+    pub fn invoke(&self, args: &[&str]) -> RunResult {
+        self.execute(&mut self.chaosrun(args))
+    }
+
     /// Returns `chaosrun run test.kdl` with `options`, which default to
     /// `--jobs 1 --replay none --out out`.
     pub fn command(&self, options: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command.current_dir(self.dir.path()).stdin(Stdio::null());
-        command.args(["run", "test.kdl"]);
+        let mut command = self.chaosrun(&["run", "test.kdl"]);
         for (name, value) in [("--jobs", "1"), ("--replay", "none"), ("--out", "out")] {
             if !options.contains(&name) {
                 command.args([name, value]);
@@ -130,8 +141,8 @@ impl Project {
     /// Like [`Self::command`], but after a shell command such as `ulimit`.
     pub fn limited(&self, limit: &str, options: &[&str]) -> Command {
         let inner = self.command(options);
-        let mut command = Command::new("sh");
-        command.current_dir(self.dir.path()).stdin(Stdio::null());
+        let mut command = program::command_of("sh");
+        command.current_dir(self.dir.path());
         let script = format!("{limit}; exec \"$0\" \"$@\"");
         command.args(["-c", &script]).arg(inner.get_program());
         command.args(inner.get_args());

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use crate::program;
 use crate::runs::harness::{
     HOST_ERROR, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Project, cluster,
 };
@@ -148,20 +149,20 @@ fn a_failure_keeps_its_exit_code_when_its_report_cannot_be_written() {
 #[ignore = "merge: needs the tiny kernel"]
 fn reports_are_written_when_stdout_and_stderr_are_broken() {
     let project = Project::new(&cluster("exit 0", "", SHORT));
-    let program = project.command(&[]);
-    let mut shell = std::process::Command::new("sh");
+    let inner = project.command(&[]);
+    let mut shell = program::command_of("sh");
     shell.current_dir(project.path(".")).args([
         "-c",
         "\"$0\" \"$@\" 2>&1 >/dev/full | true; \"$0\" \"$@\" 2>/dev/full | true",
     ]);
-    shell.arg(program.get_program()).args(program.get_args());
+    shell.arg(inner.get_program()).args(inner.get_args());
     let result = project.execute(&mut shell);
     assert_eq!(result.report()["verdict"], "pass");
     // Neither a closed stdout nor a full disk under stderr changes the exit code.
-    let mut shell = std::process::Command::new("sh");
+    let mut shell = program::command_of("sh");
     shell
         .current_dir(project.path("."))
         .args(["-c", "\"$0\" \"$@\" 2>/dev/full >&-"]);
-    shell.arg(program.get_program()).args(program.get_args());
+    shell.arg(inner.get_program()).args(inner.get_args());
     project.execute(&mut shell).exits(PASSED);
 }

@@ -4,12 +4,12 @@ mod memory;
 mod table;
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use chaosrun::recording::{self, HashChainLink};
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::time::VirtTime;
 
+use crate::program;
 use crate::runs::harness::{Project, RunResult};
 
 /// The address space within which chaosrun must be able to refuse an input.
@@ -18,9 +18,9 @@ const MEMORY_CAP: &str = "ulimit -v 1000000";
 /// Runs chaosrun in `project` after the shell command `limit`, with a cap on CPU time.
 fn capped<S: AsRef<std::ffi::OsStr>>(project: &Project, limit: &str, args: &[S]) -> RunResult {
     let script = format!("ulimit -c 0; ulimit -t 120; {limit}; exec \"$0\" \"$@\"");
-    let mut command = Command::new("sh");
-    command.current_dir(project.path(".")).stdin(Stdio::null());
-    command.args(["-c", &script, env!("CARGO_BIN_EXE_chaosrun")]);
+    let mut command = program::command_of("sh");
+    command.current_dir(project.path("."));
+    command.args(["-c", &script, program::BINARY]);
     project.execute(command.args(args))
 }
 

@@ -12,7 +12,7 @@ fn calm_cluster() -> Project {
 #[ignore = "merge: needs the tiny kernel"]
 fn logging_does_not_change_the_state_hash() {
     let project = calm_cluster();
-    let quiet = project.execute(project.command(&[]).env_remove("CHAOSRUN_LOG"));
+    let quiet = project.run(&[]);
     let hash = &quiet.exits(PASSED).report()["run"]["state_hash"];
     assert!(hash.is_string(), "{hash}");
     assert!(!quiet.stderr.contains(" INFO "), "{}", quiet.stderr);

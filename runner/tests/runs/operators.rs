@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
@@ -111,9 +111,8 @@ fn collected_files_are_in_the_output_and_a_shell_sees_past_states() {
 
     let shell_of = |run: &str, options: &[&str], lines: &str| {
         let args = [&["shell", run], options].concat();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
-            .current_dir(project.path("."))
-            .args(args)
+        let mut child = project
+            .chaosrun(&args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

@@ -8,17 +8,12 @@ use std::process::Stdio;
 
 use crate::runs::exploring::lossy_store;
 use crate::runs::harness::{
-    HOST_ERROR, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, with_properties,
-    without_properties,
+    HOST_ERROR, PASSED, PROPERTY_FAILED, Project, cluster, with_properties, without_properties,
 };
 use crate::runs::signals::wait_for;
 
 const SHORT: &str = r#"run duration="200ms""#;
 const SEARCH: &str = r#"run duration="1s"; explore mode="hybrid" rounds=3 branches=8"#;
-
-pub fn chaosrun(project: &Project, args: &[&str]) -> RunResult {
-    project.execute(&mut crate::runs::exploring::chaosrun(project, args))
-}
 
 /// A scenario that fails with every seed.
 pub fn failing() -> String {
@@ -80,7 +75,9 @@ fn files_of_the_user_are_neither_deleted_nor_overwritten() {
 fn a_scenario_named_dot_dot_stays_in_the_output_directory() {
     let project = Project::new(&cluster("calm", "", SHORT).replace("\"test\"", "\"..\""));
     put(&project, "files/a.txt");
-    chaosrun(&project, &["test.kdl", "--replay", "none"]).exits(PASSED);
+    project
+        .invoke(&["test.kdl", "--replay", "none"])
+        .exits(PASSED);
     assert_eq!(
         entries(&project.path("."), ""),
         ["chaosrun-out", "files", "test.kdl"]
@@ -120,16 +117,18 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
     fs::create_dir(project.path("chaosrun-out")).unwrap();
     let default = "chaosrun-out/forgetful";
     fs::rename(project.path("out"), project.path(default)).unwrap();
-    chaosrun(&project, &["replay", "test.kdl", "--until", "1ms"]).exits(PASSED);
+    project
+        .invoke(&["replay", "test.kdl", "--until", "1ms"])
+        .exits(PASSED);
     fs::rename(project.path(default), project.path("out")).unwrap();
     assert_eq!(finding(first.clone()), found);
 
     // They survive a resumed search that is killed, and one that is interrupted before it can
     // minimize.
     for signal in ["KILL", "INT"] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command.args(["resume", "out", "-j1", "--stop-after=0", "--rounds=100000"]);
-        command.current_dir(project.path(".")).stdout(Stdio::null());
+        let mut command =
+            project.chaosrun(&["resume", "out", "-j1", "--stop-after=0", "--rounds=100000"]);
+        command.stdout(Stdio::null());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         wait_for(&mut child, "round");
         let kill = format!("kill -{signal} {}", child.id());
@@ -156,7 +155,7 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
         "again",
         "--replay=none",
     ];
-    chaosrun(&project, &moved).exits(PROPERTY_FAILED);
+    project.invoke(&moved).exits(PROPERTY_FAILED);
 
     put(&project, "out/findings/001/notes.txt");
     project.run(&["--seeds", "1..1", "--discard-findings"]);
@@ -173,7 +172,7 @@ fn seeds_that_never_run_leave_no_directory() {
         .run(&["--seeds", "1..500", "--fail-fast"])
         .exits(PROPERTY_FAILED);
     assert_eq!(entries(&project.path("out"), "seed-"), ["seed-1"]);
-    let verified = chaosrun(&project, &["verify", "test.kdl", "-n", "2", "-j1"]);
+    let verified = project.invoke(&["verify", "test.kdl", "-n", "2", "-j1"]);
     verified.exits(PASSED).prints("run 2");
 }
 
@@ -226,7 +225,8 @@ fn shards_divide_seeds_and_variants_among_jobs() {
             "--partition",
             job,
         ];
-        chaosrun(&project, &args)
+        project
+            .invoke(&args)
             .exits(PASSED)
             .stdout
             .replace("\ttest.kdl\n", " ")

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use crate::runs::exploring::chaosrun;
 use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 
 /// A project whose scenario includes the store with these further `include` keys and blocks.
@@ -22,7 +21,7 @@ fn store(rest: &str) -> Project {
 /// Searches one variant of the store. Returns the names of the properties that failed.
 fn search(variant: &str, rounds: &str, code: Option<i32>) -> Vec<String> {
     let project = store(&format!(r#"variant="{variant}"; explore minimize=#false"#));
-    let mut command = chaosrun(&project, &["explore", "test.kdl", "--out", "out"]);
+    let mut command = project.chaosrun(&["explore", "test.kdl", "--out", "out"]);
     command.args(["--rounds", rounds, "--stop-after", "1"]);
     let result = project.execute(&mut command);
     let report = result.exits(code).report();

@@ -3,10 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program::{self, output_text};
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project, cluster, run};
 
 const USAGE: Option<i32> = Some(2);
@@ -18,15 +19,10 @@ fn panics() -> String {
 
 /// Runs a subcommand in `dir`, with an unusual time zone and locale.
 pub fn chaosrun(dir: &Path, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     let command = command.current_dir(dir).args(args);
     let command = command.env("TZ", "Asia/Tokyo").env("LANG", "de_DE.UTF-8");
     command.output().expect("start chaosrun")
-}
-
-pub fn output_text(output: &Output) -> String {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    text(&output.stdout) + &text(&output.stderr)
 }
 
 #[test]
@@ -80,11 +76,10 @@ fn a_recording_replays_and_has_symbols_without_cache_or_compiler() {
     result.exits(PROPERTY_FAILED);
     let cache = ScratchDir::new();
     let run = |args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut command = project.chaosrun(args);
         // `tiny` is built on the host, so it is embedded too, and nothing has to be fetched.
         command.env("PATH", "").env("XDG_CACHE_HOME", cache.path());
-        let output = command.current_dir(project.path("")).args(args).output();
-        output_text(&output.unwrap())
+        output_text(&command.output().unwrap())
     };
     let replayed = run(&["reproduce", "out"]);
     assert!(

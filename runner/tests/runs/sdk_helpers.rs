@@ -5,6 +5,7 @@ use std::process::Command;
 
 use chaosrun_testkit::packages::run as output_of;
 
+use crate::program;
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// Each program writes 300, and then claims to read its argument.
@@ -49,7 +50,7 @@ int main(int count, char **words) {
 /// A project with `source` as `program`, and the output of `chaosrun sdk` as `helper`.
 fn project(language: &str, helper: &str, program: &str, source: &str) -> Project {
     let project = Project::new("");
-    let printed = output_of(Command::new(env!("CARGO_BIN_EXE_chaosrun")).args(["sdk", language]));
+    let printed = output_of(program::command().args(["sdk", language]));
     fs::write(project.path(helper), printed + "\n").unwrap();
     fs::write(project.path(program), source).unwrap();
     project

@@ -219,10 +219,7 @@ fn each_scenario_of_a_directory_gets_its_own_output_directory() {
     ] {
         std::fs::write(all.join(name), text).expect("write the file");
     }
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command.current_dir(project.path("."));
-    command.args(["all", "--jobs", "1", "--replay", "none", "--out", "out"]);
-    let result = project.execute(&mut command);
+    let result = project.invoke(&["all", "--jobs", "1", "--replay", "none", "--out", "out"]);
     result.exits(PASSED);
     let dirs: BTreeSet<String> = std::fs::read_dir(project.path("out"))
         .expect("the path exists")

@@ -6,12 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::runs::exploring::{chaosrun, lossy_store};
+use crate::program::output_text;
+use crate::runs::exploring::lossy_store;
 use crate::runs::harness::{
     INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, with_properties,
 };
 use crate::runs::host::{crate_dir, crate_scenario};
-use crate::runs::recordings::output_text;
 
 /// Reads stderr until a line contains `text`, and returns what it read. A thread drains the rest.
 pub fn wait_for(child: &mut Child, text: &str) -> String {
@@ -119,7 +119,7 @@ fn a_finding_survives_a_signal_during_minimization() {
         result
             .exits(PROPERTY_FAILED)
             .has_verdict("monotonic", "fail");
-        let mut again = chaosrun(&project, &["reproduce", "out/findings/001"]);
+        let mut again = project.chaosrun(&["reproduce", "out/findings/001"]);
         project.execute(&mut again).exits(PASSED);
         result
             .stdout
@@ -152,7 +152,7 @@ fn an_interrupted_analysis_of_a_recording_is_inconclusive() {
     project.run(&[]).exits(PROPERTY_FAILED);
     for subcommand in ["triage", "causes", "whatif"] {
         let after = |millis| {
-            let mut command = chaosrun(&project, &[subcommand, "out"]);
+            let mut command = project.chaosrun(&[subcommand, "out"]);
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
             let child = command.spawn().expect("start the command");
             sleep(Duration::from_millis(millis));

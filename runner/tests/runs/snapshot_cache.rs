@@ -8,7 +8,6 @@ use std::process::{Child, Command, Stdio};
 
 use chaosrun::explore::checkpoint::SearchCheckpoint;
 
-use crate::runs::exploring::chaosrun;
 use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster};
 use crate::runs::independence::scenario;
 
@@ -196,7 +195,7 @@ fn an_expired_search_ends_the_same_with_and_without_a_ready_snapshot() {
     let project = project_with_cache(SLOW_TO_START);
     let ends_at_once = || {
         let hasty = ["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"];
-        let mut command = chaosrun(&project, &hasty);
+        let mut command = project.chaosrun(&hasty);
         project
             .execute(with_cache(&project, &mut command))
             .exits(INCONCLUSIVE);
@@ -248,7 +247,7 @@ fn a_search_that_fetched_packages_can_be_minimized_and_resumed() {
     fs::write(project.path("test.kdl"), failing).unwrap();
     let result = project.execute(with_cache(&project, &mut project.command(&[])));
     result.exits(PROPERTY_FAILED).prints("needs 0 of 1 fault");
-    let mut resume = chaosrun(&project, &["resume", "out"]);
+    let mut resume = project.chaosrun(&["resume", "out"]);
     project
         .execute(with_cache(&project, &mut resume))
         .exits(PROPERTY_FAILED);

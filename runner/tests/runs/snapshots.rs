@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 
 use chaosrun_vmm::envelope::EnvelopeFormat;
 
+use crate::program::{self, output_text};
 use crate::runs::harness::{HOST_ERROR, PASSED, Project};
 use crate::runs::independence::scenario;
-use crate::runs::recordings::{chaosrun, output_text};
+use crate::runs::recordings::chaosrun;
 
 const USAGE: Option<i32> = Some(2);
 
@@ -50,11 +51,7 @@ fn a_run_resumed_from_a_snapshot_writes_the_same_files() {
     );
 
     fs::rename(project.path("out"), project.path("whole")).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command
-        .current_dir(&dir)
-        .args(["run", "--from", "a.crs", "--out", "out"]);
-    let part = project.execute(&mut command);
+    let part = project.execute(&mut from(&dir, "a.crs"));
     part.exits(PASSED).prints("resumed from a snapshot");
     part.has_verdict("replay-is-identical", "pass");
     for file in [
@@ -177,7 +174,7 @@ fn another_build_restores_a_snapshot_by_replay_even_if_the_project_changed() {
 }
 
 fn from(dir: &Path, snapshot: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.current_dir(dir);
     command.args(["run", "--from", snapshot, "--out", "out"]);
     command
@@ -224,10 +221,9 @@ fn a_snapshot_survives_a_failed_or_killed_overwrite() {
     let dir = project.path("");
     assert_exit(&dir, &TAKE, PASSED);
     let good = fs::read(project.path("a.crs")).unwrap();
-    let program = env!("CARGO_BIN_EXE_chaosrun");
-    let mut full = Command::new("sh");
+    let mut full = program::command_of("sh");
     full.current_dir(&dir);
-    full.args(["-c", "ulimit -f 1; exec \"$0\" \"$@\"", program]);
+    full.args(["-c", "ulimit -f 1; exec \"$0\" \"$@\"", program::BINARY]);
     let output = full.args(TAKE).output().unwrap();
     assert_eq!(output.status.code(), HOST_ERROR, "{}", output_text(&output));
     assert!(
@@ -240,9 +236,8 @@ fn a_snapshot_survives_a_failed_or_killed_overwrite() {
     let count = || fs::read_dir(&dir).unwrap().count();
     let before = count();
     for _ in 0..5 {
-        let mut command = Command::new(program);
-        command.current_dir(&dir).args(TAKE);
-        let mut child = command
+        let mut child = project
+            .chaosrun(&TAKE)
             .stderr(Stdio::null())
             .stdout(Stdio::null())
             .spawn()

@@ -8,6 +8,7 @@ use std::process::Command;
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
+use crate::program;
 use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult};
 use crate::runs::images::entry;
 
@@ -254,7 +255,7 @@ const COMMANDS: [&str; 4] = [
 ];
 
 fn triage(project: &Project) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     let output = command.arg("triage").arg(project.path("out")).output();
     String::from_utf8(output.unwrap().stdout).unwrap()
 }
@@ -311,12 +312,11 @@ fn a_kept_scenario_has_the_commands_and_outlives_the_output() {
     let project = store("");
     run(&project, &COMMANDS).exits(PROPERTY_FAILED);
     let minimize = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command
-            .current_dir(project.path(""))
-            .arg("minimize")
-            .args(arguments);
-        let output = command.output().unwrap();
+        let output = project
+            .chaosrun(&["minimize"])
+            .args(arguments)
+            .output()
+            .unwrap();
         assert_eq!(output.status.code(), PROPERTY_FAILED, "{output:?}");
     };
     minimize(&["out", "--keep=run.kdl"]);
@@ -412,7 +412,7 @@ fn a_stack_of_one_node_gets_no_network_faults() {
             0o644,
             format!("services: {{{services}}}"),
         );
-        let mut import = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let mut import = program::command();
         let output = import
             .arg("import")
             .arg(project.path("compose.yaml"))

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
 
+use crate::program::{self, output_text};
 use crate::runs::harness::{PASSED, PROPERTY_FAILED};
-use crate::runs::recordings::{chaosrun, output_text};
+use crate::runs::recordings::chaosrun;
 
 const USAGE: Option<i32> = Some(2);
 const PROPERTY: &str = "the counter keeps what it has acknowledged";
@@ -134,10 +134,7 @@ fn in_ci(project: &Path) {
     // Two rounds test the recipe as well as twenty.
     let nightly = nightly.replace("20", "2");
     let commands = commands.into_iter().chain([action.as_str(), &nightly]);
-    let programs = Path::new(env!("CARGO_BIN_EXE_chaosrun")).parent().unwrap();
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let variables = [
-        ("PATH", path.as_str()),
         ("CI_NODE_INDEX", "2"),
         ("CI_NODE_TOTAL", "2"),
         ("BUILDKITE_PARALLEL_JOB", "0"),
@@ -147,7 +144,7 @@ fn in_ci(project: &Path) {
         ("GITHUB_RUN_NUMBER", "2"),
     ];
     for line in commands {
-        let mut shell = Command::new("sh");
+        let mut shell = program::shell();
         shell.args(["-euc", line]).current_dir(project);
         let output = shell.envs(variables).output().unwrap();
         assert_eq!(

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::runs::exploring::{chaosrun, puzzle, race, search_state};
+use crate::runs::exploring::{puzzle, race, search_state};
 use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, guest};
 
 /// A store whose scenario allows power losses, but practically never draws one.
@@ -46,7 +46,7 @@ fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigge
     let unminimized = race(&project, "monotonic: kept");
     assert!(unminimized.contains("probe"), "{unminimized}");
 
-    let check_fix = || project.execute(&mut chaosrun(&project, &["check-fix", "out/findings/001"]));
+    let check_fix = || project.invoke(&["check-fix", "out/findings/001"]);
     check_fix().exits(PROPERTY_FAILED);
     // This is no fix, but it removes the flush at which the search aimed.
     let file = project.path("test.kdl");
@@ -95,7 +95,7 @@ fn a_sound_store_passes_all_techniques_with_any_workers_and_across_a_resume() {
         &first[..],
         &["resume", "other", "--rounds", "5", "--jobs", "2"],
     ] {
-        project.execute(&mut chaosrun(&project, args)).exits(PASSED);
+        project.invoke(args).exits(PASSED);
     }
     assert!(search_state(&project.path("out")) == search_state(&project.path("other")));
 }
@@ -192,7 +192,7 @@ fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
     );
     let args = ["minimize", "out/findings/001", "--for", "1ns"];
     project
-        .execute(&mut chaosrun(&project, &args))
+        .invoke(&args)
         .exits(PROPERTY_FAILED)
         .prints("were not minimized: the time was up");
 }
@@ -214,9 +214,7 @@ fn a_search_does_not_pass_if_a_selected_technique_never_ran() {
 fn a_time_budget_replaces_the_limit_on_rounds() {
     let project = store("right", "");
     let args = ["explore", "test.kdl", "--for", "4s", "--branches", "1"];
-    project
-        .execute(&mut chaosrun(&project, &args))
-        .prints("its time was up");
+    project.invoke(&args).prints("its time was up");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use crate::runs::exploring::chaosrun;
 use crate::runs::harness::{
     INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Project, RunResult, cluster,
 };
@@ -57,9 +56,7 @@ fn assert_inert(output: &str) {
 /// Runs a subcommand as in GitHub Actions, and asserts that stdout and stderr are inert.
 #[track_caller]
 fn run_inert(project: &Project, args: &[&str]) -> RunResult {
-    let mut command = chaosrun(project, args);
-    command.env("GITHUB_ACTIONS", "true").env("NO_COLOR", "1");
-    let result = project.execute(command.env_remove("GITHUB_STEP_SUMMARY"));
+    let result = project.execute(project.chaosrun(args).env("GITHUB_ACTIONS", "true"));
     assert_inert(&result.stdout);
     assert_inert(&result.stderr);
     result
@@ -174,7 +171,7 @@ fn a_crash_that_only_helps_by_chance_is_dropped_and_the_claim_says_what_was_trie
             .any(|seed| misleads(&seed))
     );
 
-    let result = project.execute(&mut chaosrun(&project, &["minimize", "out", "-j1"]));
+    let result = project.invoke(&["minimize", "out", "-j1"]);
     result.prints("1 of 2 faults; removing any one made this run stop failing");
     let scenario =
         fs::read_to_string(project.path("out/minimal/findings/001/scenario.kdl")).unwrap();

@@ -3,14 +3,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 use chaosrun::explore::checkpoint::SearchCheckpoint;
 use chaosrun::recording::{self, Recording};
 
 use crate::runs::exploring::lossy_store;
 use crate::runs::harness::{HOST_ERROR, PASSED, PROPERTY_FAILED, Project};
-use crate::runs::output_dir::{chaosrun, failing};
+use crate::runs::output_dir::failing;
 
 const USAGE: Option<i32> = Some(2);
 
@@ -70,10 +69,7 @@ fn a_recording_without_programs_starts_neither_cargo_nor_rustc_in_its_crate() {
         fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
     }
     let run = |subcommand: &str, allow: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command
-            .args([subcommand, "forged.crr"])
-            .current_dir(project.path("."));
+        let mut command = project.chaosrun(&[subcommand, "forged.crr"]);
         command.env("PATH", format!("{}:{path}", project.path("bin").display()));
         project.execute(command.env("CHAOSRUN_ALLOW_BUILD", allow))
     };
@@ -108,12 +104,14 @@ fn a_search_without_its_start_snapshot_runs_no_build_command() {
     );
     fs::write(project.path("test.kdl"), scenario).unwrap();
     let mut saved = SearchCheckpoint::read(&project.path("out")).unwrap();
-    saved.plan = chaosrun(&project, &["plan", "--hash", "test.kdl"])
+    saved.plan = project
+        .invoke(&["plan", "--hash", "test.kdl"])
         .stdout
         .trim()
         .to_owned();
     saved.write(&project.path("out")).unwrap();
-    chaosrun(&project, &["resume", "out"])
+    project
+        .invoke(&["resume", "out"])
         .exits(HOST_ERROR)
         .prints("not_run");
     assert!(!project.path("marker").exists());
@@ -127,7 +125,8 @@ fn a_forged_recording_neither_names_a_path_nor_includes_a_file_of_the_host() {
     edit(&project, "out/recording.crr", |recording| {
         recording.plan.networks[0].name = "../../escape".to_owned();
     });
-    chaosrun(&project, &["minimize", "forged.crr"])
+    project
+        .invoke(&["minimize", "forged.crr"])
         .exits(USAGE)
         .prints("../../escape");
 
@@ -137,7 +136,8 @@ fn a_forged_recording_neither_names_a_path_nor_includes_a_file_of_the_host() {
         let text = format!("scenario \"test\" schema=1 {{ include {private:?}; }}");
         recording.texts.insert(recording.file.clone(), text);
     });
-    chaosrun(&project, &["minimize", "forged.crr"])
+    project
+        .invoke(&["minimize", "forged.crr"])
         .exits(HOST_ERROR)
         .prints("other_include");
 }

@@ -12,16 +12,13 @@ use super::workers::LoopbackNats;
 const SEARCH: &str = "--rounds|1|--branches|2|--islands|2|--no-exchange|--epoch-instructions|1";
 
 fn command(project: &Project, words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = project.chaosrun(&Vec::from_iter(words.split('|')));
     let path = format!(
         "{}:{}",
         project.path("bin").display(),
         std::env::var("PATH").unwrap()
     );
-    command
-        .current_dir(project.path(""))
-        .args(words.split('|'))
-        .env("PATH", path);
+    command.env("PATH", path);
     command.env("CHAOSRUN_CONTAINER_ENGINE", "docker");
     command
 }

@@ -13,8 +13,9 @@ use chaosrun_distributed::{
 use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
+use crate::program;
 use crate::runs::comparing::{OutputFiles, invoke};
-use crate::runs::exploring::{chaosrun, maze};
+use crate::runs::exploring::maze;
 use crate::runs::harness::{HOST_ERROR, INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult};
 use crate::runs::independence::scenario;
 use crate::runs::shards::coin;
@@ -98,7 +99,7 @@ impl LoopbackNats {
     /// Starts a worker with an empty cache, no project and no programs on its `PATH`.
     pub fn worker(&self, jobs: &str) -> Daemon {
         let worker = Daemon::start(|dir| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+            let mut command = program::command();
             command
                 .current_dir(dir)
                 .env_clear()
@@ -205,7 +206,7 @@ fn a_search_survives_the_loss_of_a_worker_the_store_and_the_coordinator() {
     let server = LoopbackNats::new("");
     let (first, _second, port) = (server.worker("1"), server.worker("1"), server.port);
     let args = ["test.kdl", "--out=out", "--lease=2s", "--on", &server.url];
-    let coordinator = Daemon::start(|_| chaosrun(&project, &args));
+    let coordinator = Daemon::start(|_| project.chaosrun(&args));
     let reach = |epoch| {
         coordinator.wait_until(|| {
             (epoch..99).any(|it| project.path(&format!("out/islands/{it}-0.state")).exists())
@@ -234,7 +235,7 @@ fn a_worker_with_wrong_results_is_named_and_excluded() {
     let args = ["test.kdl", "--out=out", "--on", &server.url];
     fs::remove_dir_all(project.path("out")).unwrap();
     let faulty = server.faulty_worker();
-    let mut coordinator = Daemon::start(|_| chaosrun(&project, &args));
+    let mut coordinator = Daemon::start(|_| project.chaosrun(&args));
     // A lone worker is not audited.
     honest.wait_until(|| honest.log().contains("working on"));
     while let (Ok(lease), Ok(None)) = (
@@ -269,7 +270,7 @@ fn unchecked_results_of_an_excluded_worker_keep_a_search_from_passing() {
     let server = LoopbackNats::new("");
     let faulty = server.faulty_worker();
     let mut coordinator =
-        Daemon::start(|_| chaosrun(&project, &["test.kdl", "--out=out", "--on", &server.url]));
+        Daemon::start(|_| project.chaosrun(&["test.kdl", "--out=out", "--on", &server.url]));
     let mut is_first = true;
     while let Ok(lease) = faulty.next(Duration::from_secs(300)) {
         match std::mem::take(&mut is_first) {
@@ -299,7 +300,7 @@ fn waiting_for_workers_can_be_interrupted_and_is_no_pass() {
     let (project, server) = (maze("islands=2"), LoopbackNats::new(""));
     for seeds in ["--seed=1", "--seeds=1..50"] {
         let mut coordinator =
-            Daemon::start(|_| chaosrun(&project, &["test.kdl", seeds, "--on", &server.url]));
+            Daemon::start(|_| project.chaosrun(&["test.kdl", seeds, "--on", &server.url]));
         coordinator.wait_until(|| coordinator.log().contains("chaosrun worker"));
         let pid = rustix::process::Pid::from_child(&coordinator.0);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();

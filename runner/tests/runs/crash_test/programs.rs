@@ -15,7 +15,7 @@ fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
     add_script(&project, "a b/other.sh", "#!/bin/sh\ncmp a b\n");
     fs::write(directory.join("state"), "from a run on the host").unwrap();
     let run = r#"./save.sh; sh -c './save.sh {node}'; "./save.sh"; cat ./state"#;
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let mut command = program::command();
     command.current_dir(&directory).args([
         "crash-test",
         "--run",
@@ -101,7 +101,7 @@ fn the_modules_that_scripts_import_are_copied_and_their_versions_named() {
         project.path("bin").display(),
         std::env::var("PATH").unwrap()
     );
-    let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+    let output = program::command()
         .current_dir(project.path(""))
         .envs([("PATH", path.into()), ("PYTHONPATH", project.path("site"))])
         .args([

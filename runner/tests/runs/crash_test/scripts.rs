@@ -6,10 +6,8 @@ use super::*;
 /// Writes the first finding's script, and checks what its trial in a guest has shown.
 fn script(project: &Project, method: &str) -> String {
     let finding = "chaosrun-out/crash-test/findings/001";
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command.current_dir(project.path(""));
-    let output = command
-        .args(["triage", finding, "--format=script"])
+    let output = project
+        .chaosrun(&["triage", finding, "--format=script"])
         .output()
         .unwrap();
     let remarks = String::from_utf8_lossy(&output.stderr);
