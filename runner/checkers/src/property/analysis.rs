@@ -198,8 +198,10 @@ impl<A: HistoryAnalysis> Checker for HistoryChecker<A> {
     }
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
-        let (operations, kind) = (self.recorder.operations(), self.analysis.kind());
-        let (cut, unusable) = (end.cut_short(), self.recorder.inconclusive_reason());
+        let operations = self.recorder.operations();
+        let kind = self.analysis.kind();
+        let cut = end.cut_short();
+        let unusable = self.recorder.inconclusive_reason();
         let is_complete = cut.is_none() && unusable.is_none();
         let last = self.analysis.analyze(operations, is_complete);
         // The anomaly that was found first stays first, unless it is a cycle that a lost write explains.

@@ -105,7 +105,8 @@ impl AvailabilityChecker {
             let lasted_ns = now_ns.saturating_sub(self.majority_since_ns);
             self.longest_majority_ns = self.longest_majority_ns.max(lasted_ns);
         }
-        (self.healthy, self.majority_since_ns) = (healthy, now_ns);
+        self.healthy = healthy;
+        self.majority_since_ns = now_ns;
     }
 
     /// The result of a complete run without a proven outage.
@@ -256,7 +257,8 @@ mod tests {
             details,
         };
         let write = |step| {
-            let (history, f) = ("w".to_owned(), "write".to_owned());
+            let history = "w".to_owned();
+            let f = "write".to_owned();
             ObservationKind::History(HistoryStep {
                 history,
                 process: 0,

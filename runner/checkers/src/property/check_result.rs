@@ -146,7 +146,7 @@ impl CheckResult {
     /// Sets the cause of a failure whose property can fail in several ways.
     #[must_use]
     pub(super) fn because(mut self, cause: FailureCause) -> Self {
-        self.cause = Some(cause).filter(|_| self.verdict == Verdict::Fail);
+        self.cause = (self.verdict == Verdict::Fail).then_some(cause);
         self
     }
 

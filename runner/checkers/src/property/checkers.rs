@@ -478,7 +478,8 @@ fn value_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
             strict,
             across_restarts,
         } => {
-            let (on, across) = (on_nodes(on), *across_restarts);
+            let on = on_nodes(on);
+            let across = *across_restarts;
             Box::new(MonotonicChecker::new(name, value, on, *strict, across))
         }
         other => unreachable!("{other:?} is not about a published value"),

@@ -336,10 +336,8 @@ impl HistoryRecorder {
             name: self.history.clone(),
             operations: Arc::clone(&self.operations),
         });
-        let (all, failed) = (
-            self.operations.len() as u64,
-            u64::from(result.is_violated()),
-        );
+        let all = self.operations.len() as u64;
+        let failed = u64::from(result.is_violated());
         result
             .with_counts(all.saturating_sub(failed), failed)
             .checked(self.describe_amount(noun, keys))

@@ -34,7 +34,8 @@ impl OperationNotes {
             (details["process"].as_u64(), details["server"].as_str())
             && self.servers.len() < MAX_OPERATIONS
         {
-            let (node, server) = (node.to_owned(), clip(server, MAX_SERVER_BYTES));
+            let node = node.to_owned();
+            let server = clip(server, MAX_SERVER_BYTES);
             Arc::make_mut(&mut self.servers).push(ServerChange {
                 seq,
                 node,

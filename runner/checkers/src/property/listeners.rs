@@ -53,7 +53,8 @@ impl NodeListeners {
                 self.interrupt()
             }
             ObservationKind::Init(InitObservation::Started { .. }) => {
-                (self.started_ns, self.is_stopped) = (observation.time_ns, false);
+                self.started_ns = observation.time_ns;
+                self.is_stopped = false;
                 if self.has_listened() {
                     self.restarted_ns = observation.time_ns;
                 }
@@ -80,9 +81,8 @@ impl NodeListeners {
 
     /// The ports that a fault has closed for good, while the node listens on others.
     pub fn lost_ports(&self) -> impl Iterator<Item = &u16> {
-        self.owed
-            .difference(&self.open)
-            .filter(|_| !self.open.is_empty())
+        let lost = (!self.open.is_empty()).then(|| self.owed.difference(&self.open));
+        lost.into_iter().flatten()
     }
 
     /// Whether a fault has stopped a server, and nothing has listened since.

@@ -180,18 +180,19 @@ impl ServicesChecker {
         self.unprobed.iter().find_map(|(node, services)| {
             let listeners = self.listeners.get(node)?;
             let own = services.iter().find_map(|(service, (runs, is_awaited))| {
-                let doubt = runs
-                    .doubt(now_ns, listeners.has_listened())
-                    .filter(|_| *is_awaited)?;
+                if !is_awaited {
+                    return None;
+                }
+                let doubt = runs.doubt(now_ns, listeners.has_listened())?;
                 Some(format!("{service} on {node} {doubt}"))
             });
             // It is unknown which of several programs had the port.
             let all = self.services.get(node)?;
             let is_shared = all.len() > 1 && all.values().all(|it| *it == ServiceHealth::Ready);
-            let port = listeners
-                .lost_ports()
-                .next()
-                .filter(|_| is_shared && !services.is_empty());
+            if !is_shared || services.is_empty() {
+                return own;
+            }
+            let port = listeners.lost_ports().next();
             own.or(port.map(|port| {
                 format!(
                     "{node} does not listen on port {port} again; give its services health checks"
@@ -205,7 +206,14 @@ impl ServicesChecker {
         let stopped = states
             .filter(|health| **health == ServiceHealth::StoppedByFault)
             .count();
-        let watched = self.listeners.values().filter(|_| self.watches_containers);
+        let lost_ports = if self.watches_containers {
+            self.listeners
+                .values()
+                .flat_map(NodeListeners::lost_ports)
+                .count()
+        } else {
+            0
+        };
         CheckResult::pass(
             &self.name,
             KIND,
@@ -215,10 +223,7 @@ impl ServicesChecker {
             "services that a fault without `restart-after` keeps down",
             stopped as u64,
         )
-        .excusing(
-            "ports that were not opened again",
-            watched.flat_map(NodeListeners::lost_ports).count() as u64,
-        )
+        .excusing("ports that were not opened again", lost_ports as u64)
     }
 
     /// Whether a service without a probe has exited with 0 before any fault.
@@ -260,10 +265,10 @@ impl ServicesChecker {
             // A job may have had the port.
             let has_ended = services.values().all(|it| *it == ServiceHealth::Completed);
             let is_doubtful = has_ended && self.doubt(now_ns).is_some();
-            let service = services
-                .keys()
-                .next()
-                .filter(|_| !is_explained && !is_doubtful)?;
+            if is_explained || is_doubtful {
+                return None;
+            }
+            let service = services.keys().next()?;
             Some((
                 node,
                 FailureCause::program(service, ProgramFate::NotListening),
@@ -277,7 +282,8 @@ impl ServicesChecker {
             .iter()
             .filter(move |(_, record)| record.is_looping(now_ns));
         looping.map(|((node, service), record)| {
-            let (exits, longest_ns) = (record.exits + record.early_exits, record.longest_ns);
+            let exits = record.exits + record.early_exits;
+            let longest_ns = record.longest_ns;
             (
                 node,
                 FailureCause::program(service, ProgramFate::Looping { exits, longest_ns }),
@@ -333,7 +339,8 @@ impl ServicesChecker {
         let healed_ns = self.quiet_ns.unwrap_or(time_ns);
         if std::mem::replace(&mut self.healed_ns, healed_ns) != healed_ns {
             for record in self.uptimes.values_mut() {
-                (record.exits, record.longest_ns) = (0, 0);
+                record.exits = 0;
+                record.longest_ns = 0;
             }
         }
     }

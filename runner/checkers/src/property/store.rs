@@ -96,7 +96,8 @@ impl StoreChecker {
                 output,
                 is_unwritable,
             } if is_unwritable || self.is_disturbed => {
-                (self.problem, self.is_verified) = (Some(command_failure(error, &output)), false);
+                self.problem = Some(command_failure(error, &output));
+                self.is_verified = false;
             }
             StoreStep::Failed { error, output, .. } => {
                 let (reason, cause) = command_failure(error, &output);
@@ -108,7 +109,8 @@ impl StoreChecker {
                 );
             }
             StoreStep::Verified => {
-                (self.is_verified, self.problem) = (self.lasting_faults.is_empty(), None);
+                self.is_verified = self.lasting_faults.is_empty();
+                self.problem = None;
                 self.verifications += 1;
             }
             StoreStep::GaveUp { reason } => {
@@ -146,7 +148,8 @@ impl Checker for StoreChecker {
             ObservationKind::FaultBegan { id, class, nodes }
                 if nodes.is_empty() || nodes.contains(&self.node) =>
             {
-                (self.is_verified, self.is_disturbed) = (false, true);
+                self.is_verified = false;
+                self.is_disturbed = true;
                 if !["process", "node"].contains(&&**class) {
                     let began_ns = ["disk", "memory"]
                         .contains(&&**class)

@@ -222,7 +222,9 @@ impl CommandRecord {
 
     /// Reads the reports and the output.
     fn evidence(&mut self, output: &str, end: &Value) -> CheckEvidence {
-        let (mut all, mut doubt, mut has_reported_failure) = (Vec::new(), None, false);
+        let mut all = Vec::new();
+        let mut doubt = None;
+        let mut has_reported_failure = false;
         for report in std::mem::take(&mut self.reports) {
             match junit::read(&report, &mut all) {
                 Ok(has_failure) => has_reported_failure |= has_failure,
@@ -231,11 +233,9 @@ impl CommandRecord {
                 }
             }
         }
-        let (mut printed, has_report, limit) = (
-            PrintedResults::read(output),
-            self.report_bytes > 0,
-            MAX_TEXT_BYTES >> 20,
-        );
+        let mut printed = PrintedResults::read(output);
+        let has_report = self.report_bytes > 0;
+        let limit = MAX_TEXT_BYTES >> 20;
         let has_failed = |case: &ReportedCase| case.outcome == CaseOutcome::Failed;
         let fails_in_model_3 = has_reported_failure
             || all.iter().any(has_failed)
@@ -261,7 +261,8 @@ impl CommandRecord {
         // A report has the printed cases too, under other names.
         let failures =
             |cases: &[ReportedCase]| cases.iter().filter(|case| has_failed(case)).count();
-        let (in_reports, in_output) = (failures(&all), failures(&printed.cases));
+        let in_reports = failures(&all);
+        let in_output = failures(&printed.cases);
         printed
             .cases
             .retain(|case| !has_report || in_output > in_reports && has_failed(case));
@@ -278,6 +279,9 @@ impl CommandRecord {
                 .entry(clip(&case.name, MAX_NAME_BYTES))
                 .or_insert(case);
         }
+        if end["is_cut"] != true {
+            doubt = doubt.or(printed.doubt);
+        }
         CheckEvidence {
             cases,
             passed: if has_report {
@@ -290,7 +294,7 @@ impl CommandRecord {
                 (0, _) => printed.unlisted_failure,
                 _ => None,
             },
-            doubt: doubt.or(printed.doubt.filter(|_| end["is_cut"] != true)),
+            doubt,
             fails_in_model_3,
         }
     }
@@ -310,13 +314,16 @@ impl CommandRecord {
                 .filter(|case| case.outcome == outcome)
                 .count() as u64
         };
-        let (skipped, is_explained) = (count(CaseOutcome::Skipped), count(CaseOutcome::Failed) > 0);
-        let problem = self.problem(end).filter(|_| {
-            !is_explained
-                || end["code"]
-                    .as_i64()
-                    .is_none_or(|code| code >= FIRST_SHELL_CODE)
-        });
+        let skipped = count(CaseOutcome::Skipped);
+        let is_explained = count(CaseOutcome::Failed) > 0;
+        let has_ordinary_code = end["code"]
+            .as_i64()
+            .is_some_and(|code| code < FIRST_SHELL_CODE);
+        let problem = if is_explained && has_ordinary_code {
+            None
+        } else {
+            self.problem(end)
+        };
         let inconclusive = |why: &str| CheckResult::inconclusive(name, KIND, why);
         Some(
             match (
@@ -410,13 +417,17 @@ impl Checker for SuiteChecker {
         if let ObservationKind::FaultBegan { .. } = observation.kind {
             self.had_fault = true;
             for record in &mut self.commands {
-                (record.is_disturbed, record.has_recovered) = (true, false);
+                record.is_disturbed = true;
+                record.has_recovered = false;
             }
         }
         let ObservationKind::Event { name, details } = &observation.kind else {
             return;
         };
-        let index = details["command"].as_u64().filter(|_| name == SUITE_EVENT);
+        if name != SUITE_EVENT {
+            return;
+        }
+        let index = details["command"].as_u64();
         let record = index.and_then(|index| self.commands.get_mut(usize::try_from(index).ok()?));
         let Some(record) = record.filter(|it| observation.node == Some(&it.command.node)) else {
             return;

@@ -84,7 +84,8 @@ impl LastWords {
         end.error
             .take_if(|(time_ns, _)| line.time_ns.saturating_sub(*time_ns) > BURST_NS);
         if end.error.is_none() && is_error(&text) {
-            (end.error, end.next_error) = (Some((line.time_ns, text.clone())), None);
+            end.error = Some((line.time_ns, text.clone()));
+            end.next_error = None;
         } else if end.next_error.is_none() && is_error(&text) {
             end.next_error = Some(text.clone());
         }
@@ -167,12 +168,10 @@ pub(super) fn command_failure(error: String, output: &str) -> (String, FailureCa
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty());
-    let (mut from_panic, last) = (
-        lines
-            .clone()
-            .skip_while(|line| !line.contains(" panicked at ")),
-        lines.clone().next_back(),
-    );
+    let mut from_panic = lines
+        .clone()
+        .skip_while(|line| !line.contains(" panicked at "));
+    let last = lines.clone().next_back();
     // A traceback ends with its error, and a panic's message follows its location.
     let (cause, ending) = match from_panic.nth(1) {
         Some(message) => (Some(message), None),

@@ -65,7 +65,8 @@ fn copy_string<'a>(mut text: &'a str, out: &mut String) -> &'a str {
 /// # Errors
 /// Returns the offset of a number that is too long.
 pub(super) fn simplify(text: &str) -> Result<String, (usize, String)> {
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     let ends_token = |c: char| c.is_whitespace() || "()[]{},;\"".contains(c);
     while let Some(first) = rest.chars().next() {
         // A regular expression has escapes of its own, and no checker reads it.

@@ -39,18 +39,16 @@ pub fn write_json(operations: &[ClientOperation], mut out: impl Write) -> io::Re
             true => completion(f, operation),
             false => ("invoke", &operation.argument),
         };
-        let accounts = value
-            .as_array()
-            .filter(|_| is_bank && f == "read")
-            .map(|balances| {
-                // Jepsen's checker takes a map of accounts.
-                ExactJson::Object(
-                    (0..)
-                        .map(|at: u64| at.to_string())
-                        .zip(balances.iter().cloned())
-                        .collect(),
-                )
-            });
+        let accounts = match value.as_array() {
+            // Jepsen's checker takes a map of accounts.
+            Some(balances) if is_bank && f == "read" => Some(ExactJson::Object(
+                (0..)
+                    .map(|at: u64| at.to_string())
+                    .zip(balances.iter().cloned())
+                    .collect(),
+            )),
+            _ => None,
+        };
         let value = accounts.as_ref().unwrap_or(value);
         writeln!(out, "{}", if index == 0 { "" } else { "," })?;
         write!(
@@ -100,7 +98,8 @@ fn completion<'a>(f: &str, operation: &'a ClientOperation) -> (&'static str, &'a
 fn number_processes(operations: &[ClientOperation]) -> Vec<u64> {
     let own = BTreeSet::from_iter(operations.iter().map(|operation| operation.process));
     let mut spare = (0..).filter(|number| !own.contains(number));
-    let (mut idle, mut used) = (BTreeMap::new(), BTreeSet::new());
+    let mut idle = BTreeMap::new();
+    let mut used = BTreeSet::new();
     let numbers = operations.iter().map(|operation| {
         let client = (&operation.node, operation.process);
         let number = match idle.remove(&client) {

@@ -99,7 +99,8 @@ impl HistoryFile {
     /// # Errors
     /// Fails if the file is unreadable, too large or not UTF-8, or as [`Self::parse`] does.
     pub fn open(path: &Path, name: Option<&str>) -> Result<Self, HistoryFileError> {
-        let (file, mut bytes) = (File::open(path)?, Vec::new());
+        let file = File::open(path)?;
+        let mut bytes = Vec::new();
         // A pipe has no length, so limit the read as well.
         if file.metadata()?.len() > MAX_FILE_BYTES
             || file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES
@@ -120,9 +121,13 @@ impl HistoryFile {
     /// # Errors
     /// Fails if the text is malformed, or does not contain exactly one matching history.
     pub fn parse(text: &str, name: Option<&str>) -> Result<Self, HistoryFileError> {
-        let (mut records, mut names, mut position) = (Vec::new(), BTreeSet::new(), 0);
-        let (mut is_sdk_output, mut has_processes) = (false, None);
-        let (mut has_indices, mut last_index) = (true, None);
+        let mut records = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut position = 0;
+        let mut is_sdk_output = false;
+        let mut has_processes = None;
+        let mut has_indices = true;
+        let mut last_index = None;
         let mut add = |record| {
             let ExactJson::Object(mut fields) = record else {
                 return Err(format!("expected a map, found {}", abbreviate(&record)));
@@ -227,7 +232,8 @@ impl HistoryFile {
     /// your own analysis.
     pub fn check_with(self, checker: &mut dyn Checker) -> Vec<CheckResult> {
         let end = RunEnd::completed(self.records.len() as u64);
-        let (mut time_ns, mut last_time) = (0, None);
+        let mut time_ns = 0;
+        let mut last_time = None;
         for (
             position,
             FileRecord {
@@ -270,7 +276,8 @@ fn add_invocations(records: &mut Vec<FileRecord>) -> bool {
         return false;
     }
     for (process, record) in (0..).zip(records.iter_mut()) {
-        (record.step.process, record.time) = (process, None);
+        record.step.process = process;
+        record.time = None;
     }
     let mut invocations = records.clone();
     invocations

@@ -95,10 +95,8 @@ fn check_transfers(
             }
             _ => Err(transfer.malformed("a transfer needs `from`, `to` and `amount`")),
         };
-        let (amount, is_certain) = (
-            field("amount")?,
-            transfer.is_ok() && transfer.end() < read.start(),
-        );
+        let amount = field("amount")?;
+        let is_certain = transfer.is_ok() && transfer.end() < read.start();
         for (account, change) in [(field("from")?, -amount), (field("to")?, amount)] {
             let [lowest, highest] = bounds.entry(account.to_string()).or_insert([opening; 2]);
             *lowest += if is_certain { change } else { change.min(0) };

@@ -42,14 +42,17 @@ impl RunningSums {
 }
 
 fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
-    let (mut attempted, mut acknowledged) = (Vec::new(), Vec::new());
+    let mut attempted = Vec::new();
+    let mut acknowledged = Vec::new();
     for add in object.attempted(&["add"]) {
         let delta = add.integer(&add.argument, "the argument of `add`")?;
         attempted.push((add.start(), delta));
         acknowledged.extend(add.is_ok().then_some((add.end(), delta)));
     }
-    let (attempted, acknowledged) = (RunningSums::new(attempted), RunningSums::new(acknowledged));
-    let (mut covered, mut explained) = (0, BTreeSet::new());
+    let attempted = RunningSums::new(attempted);
+    let acknowledged = RunningSums::new(acknowledged);
+    let mut covered = 0;
+    let mut explained = BTreeSet::new();
     for (read, is_final) in object.reads() {
         let value = read.integer(&read.result, "the result of a read")?;
         let may_be_stale = object.allows(ToleratedAnomaly::StaleReads) && !is_final;

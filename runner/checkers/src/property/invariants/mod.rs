@@ -211,7 +211,8 @@ impl HistoryAnalysis for InvariantAnalysis {
             overlaps: Vec::new(),
         };
         for [attempted, all] in objects.values() {
-            (object.operations, object.all) = (attempted, all);
+            object.operations = attempted;
+            object.all = all;
             if let Err(why) = (self.invariant.check)(&mut object) {
                 object.findings.undecided.get_or_insert(why);
             }

@@ -100,8 +100,9 @@ impl BrokenObject<'_> {
 
     /// The operations that saw a value which was never written, or had certainly been replaced.
     fn scan_register(&self) -> Option<BTreeMap<usize, OrderAnomaly>> {
-        let (mut values, mut seen, mut completed) =
-            (ValueInterner::default(), Vec::new(), Vec::new());
+        let mut values = ValueInterner::default();
+        let mut seen = Vec::new();
+        let mut completed = Vec::new();
         // For each value, when its first write began and when its last one ended.
         let mut written = BTreeMap::from([(ABSENT, (0, 0))]);
         for &index in self.indices {
@@ -219,7 +220,8 @@ mod tests {
                 outcome: OperationOutcome::Ok,
             }
         }));
-        let (model, indices) = (HistoryModel::CasRegister, Vec::from_iter(0..steps.len()));
+        let model = HistoryModel::CasRegister;
+        let indices = Vec::from_iter(0..steps.len());
         let ObjectVerdict::Broken(violation) = check_object(model, "", &operations, &indices)
         else {
             panic!("the history is linearizable");
@@ -236,10 +238,8 @@ mod tests {
 
     #[test]
     fn a_stale_read_hides_no_later_kind() {
-        let (write, read) = (
-            |value: u64| ("write", json!(value), json!(null)),
-            |value: u64| ("read", json!(null), json!(value)),
-        );
+        let write = |value: u64| ("write", json!(value), json!(null));
+        let read = |value: u64| ("read", json!(null), json!(value));
         let stale = [write(1), write(2), read(1), read(2)];
         assert_eq!(kinds(&stale), (StaleRead, vec![StaleRead]));
         let absent = [("read", json!(null), json!(null))];

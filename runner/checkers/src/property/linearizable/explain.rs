@@ -123,7 +123,8 @@ fn missed_write(
     let operation = |at: usize| &history.operations[history.kept[at]];
     let start = |at: usize| operation(at).invoked.time_ns;
     let end = |at: usize| operation(at).returned.map_or(u64::MAX, |end| end.time_ns);
-    let (read, all) = (part.unexplained, 0..history.ops.len());
+    let read = part.unexplained;
+    let all = 0..history.ops.len();
     let ("read" | "get", RegisterGuard::Is(seen)) =
         (operation(read).f.as_str(), history.ops[read].action.guard)
     else {
@@ -150,7 +151,9 @@ fn missed_write(
     let missed = *part.ops.iter().filter(between).find(is_write)?;
     let value = history.ops[missed].action.put?;
     let fate = fate_of(history, read, seen, value);
-    let (value, seen, client) = (named(value), named(seen), operation(read).client());
+    let value = named(value);
+    let seen = named(seen);
+    let client = operation(read).client();
     Some(match fate {
         WriteFate::Kept => {
             format!(

@@ -218,7 +218,9 @@ impl LinearizableChecker {
         for (label, indices) in &violation.shown {
             let lines: Vec<String> = indices.iter().map(|at| self.recorder.line(*at)).collect();
             failed = failed.evidence(label, lines.join("\n"));
-            if let Some(info) = violation.part.filter(|_| *label == COUNTEREXAMPLE_LABEL) {
+            if *label == COUNTEREXAMPLE_LABEL
+                && let Some(info) = violation.part
+            {
                 let mut indices = indices.clone();
                 indices.sort_by_key(|at| operations[*at].invoked);
                 let part = HistoryExcerpt {
@@ -248,13 +250,12 @@ impl LinearizableChecker {
         first: &LinearizabilityViolation,
         end: &RunEnd,
     ) -> (OrderAnomaly, BTreeMap<OrderAnomaly, usize>) {
-        let (model, operations, is_complete) = (
-            self.model,
-            self.recorder.operations(),
-            end.cut_short().is_none(),
-        );
+        let model = self.model;
+        let operations = self.recorder.operations();
+        let is_complete = end.cut_short().is_none();
         // A read of a whole set belongs to no object.
-        let (mut first_kind, mut kinds) = (OrderAnomaly::StaleRead, BTreeMap::new());
+        let mut first_kind = OrderAnomaly::StaleRead;
+        let mut kinds = BTreeMap::new();
         for (
             key,
             ObjectHistory {
@@ -417,7 +418,9 @@ fn events_in_order(
     for (at, index) in indices.iter().enumerate() {
         let operation = &operations[*index];
         edges.push((operation.invoked.time_ns, false, operation.invoked.seq, at));
-        if let Some(end) = operation.returned.filter(|_| !optional[at]) {
+        if let Some(end) = operation.returned
+            && !optional[at]
+        {
             edges.push((end.time_ns, true, end.seq, at));
         }
     }

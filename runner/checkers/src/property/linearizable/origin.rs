@@ -23,13 +23,17 @@ pub(super) fn explain(
     {
         return None;
     }
-    let (observer, values) = (&operations[index], &mut ValueInterner::default());
+    let observer = &operations[index];
+    let values = &mut ValueInterner::default();
     let OperationEffect::Sure(action) = interpret(model, observer, values).ok()? else {
         return None;
     };
     let RegisterGuard::Is(seen) = action.guard else {
         return None;
     };
+    if seen == ABSENT {
+        return None;
+    }
     let mut stores = |operation: &ClientOperation| match interpret(model, operation, values) {
         Ok(OperationEffect::Sure(action) | OperationEffect::Perhaps(action)) => {
             action.put == Some(seen)
@@ -41,7 +45,7 @@ pub(super) fn explain(
         .iter()
         .enumerate()
         .take_while(|(_, it)| Some(it.invoked) < observer.returned);
-    for (position, operation) in earlier.filter(|_| seen != ABSENT) {
+    for (position, operation) in earlier {
         let is_same_object = operation.key == observer.key;
         if is_same_object && stores(operation) {
             return None;

@@ -46,10 +46,11 @@ impl ReportedCase {
     /// Takes the place of a failure from its text. A stack trace also has frames of libraries, so a file with
     /// the name of the test's own comes first.
     fn locate(&mut self) {
+        if self.outcome != CaseOutcome::Failed {
+            return;
+        }
         let own_file = self.location.as_ref().map_or("", |it| &it.file);
-        let texts = [&self.details, &self.message]
-            .into_iter()
-            .filter(|_| self.outcome == CaseOutcome::Failed);
+        let texts = [&self.details, &self.message].into_iter();
         let places = texts.flat_map(|text| PLACE.captures_iter(text)).take(1_000);
         let places = Vec::from_iter(
             places.filter_map(|it| Some((it.get(1)?.as_str(), it[2].parse().ok()?))),

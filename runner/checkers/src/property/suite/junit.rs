@@ -42,9 +42,10 @@ fn begin_case(element: &BytesStart<'_>) -> ReportedCase {
         } else {
             CaseOutcome::Passed
         },
-        location: line
-            .filter(|_| !file.is_empty())
-            .map(|line| location(&file, line)),
+        location: match line {
+            Some(line) if !file.is_empty() => Some(location(&file, line)),
+            _ => None,
+        },
         ..ReportedCase::default()
     }
 }
@@ -84,7 +85,8 @@ impl ReportPosition {
                 self.counts_failures |= counts.into_iter().flatten().any(|count| count > 0);
             }
             (b"testcase", _) => {
-                (self.case, self.is_todo) = (Some((begin_case(element), self.path.len())), false)
+                self.case = Some((begin_case(element), self.path.len()));
+                self.is_todo = false;
             }
             (b"failure" | b"error", case) => {
                 // Outside any case, it is about the suite's set-up or teardown.
@@ -100,8 +102,8 @@ impl ReportPosition {
                 };
                 let (case, _) = case.get_or_insert_with(of_suite);
                 if case.outcome != CaseOutcome::Failed {
-                    (case.outcome, case.message) =
-                        (CaseOutcome::Failed, attribute(element, "message"));
+                    case.outcome = CaseOutcome::Failed;
+                    case.message = attribute(element, "message");
                 }
                 self.has_failure = true;
             }
@@ -129,7 +131,8 @@ impl ReportPosition {
 
 /// Like [`cases_in_junit`]. Returns whether the report has any failure, even an expected one.
 pub(super) fn read(xml: &str, cases: &mut Vec<ReportedCase>) -> Result<bool, String> {
-    let (mut reader, mut at) = (Reader::from_str(xml), ReportPosition::default());
+    let mut reader = Reader::from_str(xml);
+    let mut at = ReportPosition::default();
     reader.config_mut().expand_empty_elements = true;
     loop {
         let text = match reader.read_event().map_err(|error| error.to_string())? {

@@ -62,7 +62,8 @@ impl PrintedResults {
 
     fn read_lines(raw: &str) -> Self {
         let output = unwrap_go_json(raw);
-        let (tap, totals) = (TapResults::read(&output), PrintedTotals::read(&output));
+        let tap = TapResults::read(&output);
+        let totals = PrintedTotals::read(&output);
         let (named, unfinished) = named_cases(&output);
         let is_tap = tap.has_plan || raw.starts_with("TAP version ");
         let known = if is_tap { &tap.cases } else { &named };
@@ -123,7 +124,8 @@ fn unwrap_go_json(output: &str) -> Cow<'_, str> {
 
 /// The cases of `go test -v` and `cargo test`, and a Go test that began but never ended.
 fn named_cases(output: &str) -> (Vec<ReportedCase>, Option<String>) {
-    let (mut found, mut current) = (BTreeMap::<&str, (Option<CaseOutcome>, String)>::new(), None);
+    let mut found = BTreeMap::<&str, (Option<CaseOutcome>, String)>::new();
+    let mut current = None;
     for line in output.lines() {
         let go = GO_LINE.captures(line).map(|it| (it.get(2), it.get(1)));
         let Some((name, word)) = go.or_else(|| {

@@ -49,10 +49,8 @@ pub(super) struct TapResults {
 
 impl TapResults {
     pub fn read(output: &str) -> Self {
-        let (mut tap, mut lines) = (
-            Self::default(),
-            output.lines().map(str::trim_end).peekable(),
-        );
+        let mut tap = Self::default();
+        let mut lines = output.lines().map(str::trim_end).peekable();
         while let Some(line) = lines.next() {
             tap.has_version |= line.starts_with("TAP version ");
             if line.starts_with("Bail out!") {
@@ -121,11 +119,10 @@ impl TapResults {
     fn plan(&mut self, indent: usize, planned: u64) {
         self.has_plan = true;
         let level = self.level(indent);
-        let (count, earlier) = (std::mem::take(&mut level.count), level.planned.take());
-        let (is_certain, mut cases) = (
-            std::mem::take(&mut level.is_certain),
-            std::mem::take(&mut level.cases),
-        );
+        let count = std::mem::take(&mut level.count);
+        let earlier = level.planned.take();
+        let is_certain = std::mem::take(&mut level.is_certain);
+        let mut cases = std::mem::take(&mut level.cases);
         let doubt = if earlier.is_none() && count > 0 && (is_certain || count == planned) {
             (count != planned).then(|| mismatch(count, Some(planned)))
         } else {
@@ -138,10 +135,8 @@ impl TapResults {
     }
 
     fn point(&mut self, point: &Captures<'_>, diagnostic: &[&str]) {
-        let (has_plan, number) = (
-            self.has_plan,
-            point.get(3).and_then(|it| it.as_str().parse::<u64>().ok()),
-        );
+        let has_plan = self.has_plan;
+        let number = point.get(3).and_then(|it| it.as_str().parse::<u64>().ok());
         self.level(point[1].len());
         let subtests = self.subtests.take();
         let level = self.level(point[1].len());
@@ -177,7 +172,9 @@ impl TapResults {
             }));
         }
         if level.planned == Some(level.count) {
-            (level.planned, level.count, level.is_certain) = (None, 0, false);
+            level.planned = None;
+            level.count = 0;
+            level.is_certain = false;
             let mut cases = std::mem::take(&mut level.cases);
             self.cases.append(&mut cases);
         }
