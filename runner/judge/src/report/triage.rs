@@ -220,10 +220,8 @@ impl<'a> TriageReport<'a> {
                 .map_or(summary, |it| it.1),
             140,
         );
-        let (faults, kinds) = (
-            &self.finding.faults,
-            Vec::from_iter(self.finding.observed().faults),
-        );
+        let faults = &self.finding.faults;
+        let kinds = Vec::from_iter(self.finding.observed().faults);
         if kinds.is_empty() || !faults.minimal && faults.steps.len() > 1 {
             return summary;
         }
@@ -266,7 +264,8 @@ impl<'a> TriageReport<'a> {
     }
 
     fn steps(&self, context: &TriageContext) -> String {
-        let (faults, steps) = (&self.finding.faults, &context.steps);
+        let faults = &self.finding.faults;
+        let steps = &context.steps;
         // The scenario language means nothing to the reader, who finds the details in the script.
         let lines = faults.steps.iter().map(|step| {
             let mut step = step.clone();
@@ -352,7 +351,8 @@ impl<'a> TriageReport<'a> {
 
     /// What few readers need, folded away.
     fn details(&self, has_events: bool) -> String {
-        let (run, finding) = (self.run, self.finding);
+        let run = self.run;
+        let finding = self.finding;
         let first = if has_events {
             "Events, further"
         } else {

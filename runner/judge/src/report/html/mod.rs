@@ -189,7 +189,8 @@ fn details(
     order: &[usize],
 ) -> io::Result<(String, Vec<usize>)> {
     let mut budget = MAX_BYTES - MAX_FRAME_BYTES;
-    let (mut blocks, mut shown) = (String::new(), Vec::new());
+    let mut blocks = String::new();
+    let mut shown = Vec::new();
     // One run may use at most half of the remaining space, so that later runs still fit.
     let share = |budget: usize| if order.len() == 1 { budget } else { budget / 2 };
     let render = |position: usize, budget| {
@@ -252,7 +253,9 @@ fn detail(
         let (mut timeline, problem) = attachments::timeline(report, dir);
         data["trouble"] = problem.map(|problem| text::short_line(&problem)).into();
         let mut max_marks = MAX_MARKS;
-        while let Some(timeline) = timeline.as_mut().filter(|_| max_marks > 100) {
+        while let Some(timeline) = timeline.as_mut()
+            && max_marks > 100
+        {
             timeline.truncate(max_marks);
             data["timeline"] = timeline.to_json();
             let packed = embed::compressed(&data)?;

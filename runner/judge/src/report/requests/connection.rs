@@ -135,7 +135,8 @@ impl Connection {
         followed: &[String],
         done: &mut Vec<NodeRequest>,
     ) {
-        let (tcp, own) = (&segment.tcp, side as usize);
+        let tcp = &segment.tcp;
+        let own = side as usize;
         self.last_ns = self.last_ns.max(segment.at);
         if tcp.syn() {
             self.streams[own]
@@ -144,21 +145,21 @@ impl Connection {
         }
         // An RST can acknowledge bytes that no socket has received.
         let other = &mut self.streams[1 - own];
-        if let Some(offset) = other
-            .offset(tcp.acknowledgment_number())
-            .filter(|_| tcp.ack() && !tcp.rst())
+        if tcp.ack()
+            && !tcp.rst()
+            && let Some(offset) = other.offset(tcp.acknowledgment_number())
         {
             other.acknowledged = other.acknowledged.max(offset);
         }
-        if let Some(start) = self.streams[own]
-            .offset(tcp.sequence_number())
-            .filter(|_| !tcp.rst())
+        if !tcp.rst()
+            && let Some(start) = self.streams[own].offset(tcp.sequence_number())
         {
             self.look_for(followed, side, start, segment);
             self.add_bytes(side, start, segment);
         }
         if (tcp.fin() || tcp.rst()) && self.closed.is_none() {
-            (self.closed, self.was_reset) = (Some((segment.at, side)), tcp.rst());
+            self.closed = Some((segment.at, side));
+            self.was_reset = tcp.rst();
         }
         let acknowledged = self.streams[Side::Server as usize].acknowledged;
         let is_settled = |it: &Exchange| {
@@ -208,16 +209,16 @@ impl Connection {
     }
 
     fn add_bytes(&mut self, side: Side, start: u64, segment: &TcpSegment<'_>) {
-        let (payload, stream) = (segment.tcp.payload(), &mut self.streams[side as usize]);
+        let payload = segment.tcp.payload();
+        let stream = &mut self.streams[side as usize];
         let end = start + payload.len() as u64;
-        let (is_new, has_gap) = (
-            end > stream.sent && !payload.is_empty(),
-            start > stream.sent,
-        );
+        let is_new = end > stream.sent && !payload.is_empty();
+        let has_gap = start > stream.sent;
         if is_new {
             let known = stream.sent.max(stream.decoded).clamp(start, end);
             stream.buffer.extend(&payload[(known - start) as usize..]);
-            (stream.sent, stream.sent_ns) = (end, segment.at);
+            stream.sent = end;
+            stream.sent_ns = segment.at;
             if has_gap || self.opaque_ns.is_some() || !self.decode(side, segment.at) {
                 self.opaque_ns.get_or_insert(segment.at);
                 self.exchanges
@@ -256,10 +257,10 @@ impl Connection {
         }
         let mut used = 0;
         while used < buffer.len() {
-            let (Some(decoder), stream) = (&mut self.decoder, &mut self.streams[side as usize])
-            else {
+            let Some(decoder) = &mut self.decoder else {
                 return false;
             };
+            let stream = &mut self.streams[side as usize];
             let (length, kind) = match decoder.decode(side, &buffer[used..], &mut stream.text) {
                 Step::Opaque => return false,
                 Step::Wait => break,
@@ -440,10 +441,11 @@ impl Connection {
                 && !is_undecoded
                 && cancelled_ns.is_none()
                 && matches!(self.closed, Some((_, Side::Client))),
-            identity: request
-                .text
-                .identity()
-                .filter(|_| request.kind == MessageKind::Request),
+            identity: if request.kind == MessageKind::Request {
+                request.text.identity()
+            } else {
+                None
+            },
             ..self.entry(outcome)
         })
     }

@@ -299,10 +299,8 @@ impl Decoder for Http2Decoder {
         let ends_stream = match kind {
             HEADERS | CONTINUATION => self.add_headers(side, (kind, flags), payload),
             DATA => unpadded(payload, length, kind, flags).map(|data| {
-                if let Some(stream) = self
-                    .streams
-                    .get_mut(&self.current)
-                    .filter(|_| !data.is_empty())
+                if !data.is_empty()
+                    && let Some(stream) = self.streams.get_mut(&self.current)
                 {
                     stream.add_data(side, data);
                 }

@@ -75,7 +75,8 @@ impl MysqlDecoder {
             text.push("log in");
             return Step::End(length, MessageKind::Handshake);
         };
-        let (mut awaited, mut kind) = (Awaited::Result, MessageKind::Request);
+        let mut awaited = Awaited::Result;
+        let mut kind = MessageKind::Request;
         match payload {
             _ if sequence != 0 => return Step::Part(length),
             [] | [COM_QUIT | COM_STMT_CLOSE | COM_STMT_SEND_LONG_DATA, ..] => {
@@ -90,7 +91,8 @@ impl MysqlDecoder {
             [COM_QUERY, query @ ..] => text.push(query),
             [COM_STMT_PREPARE, query @ ..] => {
                 text.push([b"prepare ", query].concat());
-                (awaited, kind) = (Awaited::Statement(query.to_vec()), MessageKind::Handshake);
+                awaited = Awaited::Statement(query.to_vec());
+                kind = MessageKind::Handshake;
             }
             [COM_STMT_EXECUTE, a, b, c, d, parameters @ ..] => {
                 text.push(

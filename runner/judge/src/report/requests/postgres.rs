@@ -113,7 +113,8 @@ impl PostgresDecoder {
                 return None;
             }
             b'B' => {
-                let (_portal, name) = (take_string(&mut body), take_string(&mut body));
+                let _portal = take_string(&mut body);
+                let name = take_string(&mut body);
                 text.word(self.statements.get(name).map_or(name, Vec::as_slice));
                 let formats = take_u16(&mut body)?;
                 take(&mut body, 2 * formats)?;

@@ -86,7 +86,8 @@ fn context_line(finding: &Finding, report: &RunReport) -> String {
         format!("seed {}", text::line(&finding.seed, 24)),
     ];
     if report.run.timelines > 1 {
-        let (seen, all) = (finding.seen_in_timelines, report.run.timelines);
+        let seen = finding.seen_in_timelines;
+        let all = report.run.timelines;
         parts.push(format!(
             "in {} of {} timelines",
             time::thousands(seen),

@@ -26,7 +26,8 @@ fn group_by<T, K: Ord>(
     if detail == TerminalDetail::Full {
         return items.map(|item| vec![item]).collect();
     }
-    let (mut groups, mut indices) = (Vec::<Vec<T>>::new(), BTreeMap::new());
+    let mut groups: Vec<Vec<T>> = Vec::new();
+    let mut indices = BTreeMap::new();
     for item in items {
         let index = *indices.entry(key(&item)).or_insert(groups.len());
         match groups.get_mut(index) {

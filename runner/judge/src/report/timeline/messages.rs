@@ -95,7 +95,10 @@ impl RunTimeline {
         let at = u64::try_from(packet.timestamp.as_nanos()).unwrap_or(u64::MAX);
         let arrives = copies.iter().filter_map(|(_, arrives)| *arrives).min();
         self.requests.add_frame(at, from, arrives, &packet.data);
-        let Some(about) = describe_frame(&packet.data).filter(|_| !copies.is_empty()) else {
+        if copies.is_empty() {
+            return;
+        }
+        let Some(about) = describe_frame(&packet.data) else {
             return;
         };
         let text = self.intern_text(&about);

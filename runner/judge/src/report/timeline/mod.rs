@@ -279,7 +279,8 @@ impl RunTimeline {
             texts[*number] = text;
         }
         // Write only the texts that are still referenced, in order of first use.
-        let (mut numbers, mut used) = (vec![None; texts.len()], Vec::new());
+        let mut numbers = vec![None; texts.len()];
+        let mut used = Vec::new();
         let mut number_of = |number: usize| {
             *numbers[number].get_or_insert_with(|| {
                 used.push(texts[number]);
