@@ -437,11 +437,10 @@ impl InjectedFault {
 
     /// The action's name, if this is an action.
     pub fn action_name(&self) -> Option<&str> {
-        self.details
-            .named
-            .get("id")
-            .filter(|_| self.name == "action")?
-            .as_str()
+        if self.name != "action" {
+            return None;
+        }
+        self.details.named.get("id")?.as_str()
     }
 
     /// The kind, which for an action includes its name: `power-loss` or `action compact`.

@@ -68,7 +68,8 @@ fn ranked_faults<'a>(
     failed_ns: u64,
     node: Option<&str>,
 ) -> impl Iterator<Item = (usize, &'a InjectedFault)> {
-    let (mut ranked, mut kinds) = (BTreeMap::new(), BTreeSet::new());
+    let mut ranked = BTreeMap::new();
+    let mut kinds = BTreeSet::new();
     for (index, event) in events.iter().enumerate().rev() {
         let Some(fault) = fault_of(event).filter(|fault| fault.is_start()) else {
             continue;

@@ -85,7 +85,8 @@ impl Finding {
         let Some((symptom, summary)) = wanted else {
             return;
         };
-        let (symptom, summary) = (symptom.to_owned(), format!("{summary} ({symptom})"));
+        let summary = format!("{summary} ({symptom})");
+        let symptom = symptom.to_owned();
         self.faults.original_count += self.later_faults.len() as u64;
         self.faults.steps.append(&mut self.later_faults);
         let first = std::mem::replace(&mut self.signature.symptom, symptom);

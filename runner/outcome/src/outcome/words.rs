@@ -42,7 +42,8 @@ pub(super) fn rough_duration(ns: u64) -> String {
 /// Turns a drift such as `-250000000ppb` into `-25%`.
 fn percent_of_ppb(text: &str) -> Option<String> {
     let ppb: i64 = text.strip_suffix("ppb")?.parse().ok()?;
-    let (sign, ppm) = (if ppb < 0 { "-" } else { "" }, ppb.unsigned_abs() / 1_000);
+    let sign = if ppb < 0 { "-" } else { "" };
+    let ppm = ppb.unsigned_abs() / 1_000;
     let digits = format!("{}.{:04}", ppm / 10_000, ppm % 10_000);
     Some(format!(
         "{sign}{}%",
@@ -53,7 +54,10 @@ fn percent_of_ppb(text: &str) -> Option<String> {
 /// Formats a value without JSON's punctuation, and durations and their ranges in rounded units.
 pub(crate) fn plain_value(value: &Value) -> String {
     let duration = |part: &str| {
-        let ns = signed_duration(part).ok().filter(|_| part.ends_with('s'))?;
+        if !part.ends_with('s') {
+            return None;
+        }
+        let ns = signed_duration(part).ok()?;
         let sign = if ns < 0 { "-" } else { "" };
         Some(format!("{sign}{}", rough_duration(ns.unsigned_abs())))
     };
@@ -241,7 +245,8 @@ impl InjectedFault {
 
 /// The system call at which a fault struck, as a clause.
 fn trigger(call: &Value) -> Option<String> {
-    let (program, syscall) = (call["program"].as_str()?, call["syscall"].as_str()?);
+    let program = call["program"].as_str()?;
+    let syscall = call["syscall"].as_str()?;
     // The driver of a store makes this call only to offer a place for a fault.
     if program == chaosrun_language::plan::workload::IDLE_PROGRAM {
         return Some(", while no work was in progress".to_owned());
