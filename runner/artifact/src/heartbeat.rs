@@ -116,7 +116,8 @@ mod tests {
             let print = move |line: &str| _ = sender.send(line.to_owned());
             Heartbeat::with_interval(status.to_owned(), print, Duration::from_millis(1))
         };
-        let (_outer, inner) = (start("searching"), start("recording"));
+        let _outer = start("searching");
+        let inner = start("recording");
         let mut lines = lines.iter().skip_while(|line| line.contains("searching"));
         assert!(lines.next().unwrap().starts_with("chaosrun: recording ("));
         drop(inner);

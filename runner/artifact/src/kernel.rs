@@ -87,7 +87,8 @@ pub(crate) fn planned_kernel(
     spec: &KernelSpec,
     lock: &ScenarioLock,
 ) -> Result<KernelArtifact, ArtifactError> {
-    let (name, is_debian) = (spec.artifact(), spec.name == KernelName::Debian);
+    let name = spec.artifact();
+    let is_debian = spec.name == KernelName::Debian;
     let current = match lock.get(LockSubject::Kernel(&spec.choice)) {
         Some(locked) if is_debian => exact::fetch_locked(store, &spec.choice, locked)?,
         _ => store.kernel(&name)?,

@@ -103,11 +103,11 @@ pub fn programs(
 }
 
 fn kernel_packages(store: &ArtifactStore, kernel: &KernelSpec) -> Option<PinnedPackages> {
-    let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
-    debian::listed_packages(
-        &cached.filter(|_| kernel.name != KernelName::File)?,
-        &kernel.choice,
-    )
+    let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash())?;
+    if kernel.name == KernelName::File {
+        return None;
+    }
+    debian::listed_packages(&cached, &kernel.choice)
 }
 
 /// The kernel with this hash: from the cache, or else from its packages.

@@ -108,7 +108,8 @@ impl ArtifactStore {
             return self.file(name_or_path);
         };
         let source = named.source();
-        let (name, recipe) = (source.name(), source.recipe());
+        let name = source.name();
+        let recipe = source.recipe();
         self.obtain_kernel(name, &recipe, &|context| source.produce(context))
     }
 
@@ -131,7 +132,8 @@ impl ArtifactStore {
     /// been updated to a newer kernel.
     pub fn cached_kernel(&self, name: &str, hash: &str) -> Option<KernelArtifact> {
         let hash = blake3::Hash::from_hex(hash).ok()?.to_hex().to_string();
-        let (path, modules) = (self.cache.object(&hash), self.cache.tree(&hash));
+        let path = self.cache.object(&hash);
+        let modules = self.cache.tree(&hash);
         if modules.is_dir() {
             self.cache.intact_tree(&modules)?;
         }
@@ -222,7 +224,8 @@ impl ArtifactStore {
     /// unchanged.
     pub fn build(&self, name: &str) -> Result<KernelArtifact, ArtifactError> {
         let named = self.source(name)?.ok_or_else(|| self.unknown(name))?;
-        let (source, name) = (named.source(), named.source().name());
+        let source = named.source();
+        let name = source.name();
         let _lock = self.cache.lock(name, self.progress)?;
         let entry = self.make(name, &source.recipe(), &|context| source.produce(context))?;
         Ok(self.kernel_of(entry))

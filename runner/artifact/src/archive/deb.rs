@@ -64,7 +64,8 @@ pub(super) fn files(package: &[u8], directory: &str) -> io::Result<Vec<Vec<u8>>>
 
 pub(crate) fn read_below(package: impl Read, name: &str, prefix: &str) -> io::Result<Vec<Vec<u8>>> {
     member(package, name, |tar| {
-        let (mut found, mut left) = (Vec::new(), READ_MAX);
+        let mut found = Vec::new();
+        let mut left = READ_MAX;
         for entry in tar.entries()? {
             let entry = entry?;
             let path = entry.path()?;
@@ -89,7 +90,8 @@ fn member<T>(
     read: impl FnOnce(&mut tar::Archive<Box<dyn Read + '_>>) -> io::Result<T>,
 ) -> io::Result<T> {
     let damaged = || io::Error::other("the package is not a valid `ar` archive");
-    let (mut magic, mut header) = ([0; 8], [0; 60]);
+    let mut magic = [0; 8];
+    let mut header = [0; 60];
     package.read_exact(&mut magic)?;
     if magic != *b"!<arch>\n" {
         return Err(damaged());

@@ -24,7 +24,8 @@ fn lock_of<'a>(packages: impl Iterator<Item = (&'a str, &'a str, &'a str)>) -> L
     let sorted: BTreeMap<_, _> = packages
         .map(|(name, version, hash)| (name, (version, hash)))
         .collect();
-    let (mut versions, mut lines) = (Versions::new(), String::new());
+    let mut versions = Versions::new();
+    let mut lines = String::new();
     for (name, (version, hash)) in sorted {
         versions.insert(name.to_owned(), version.to_owned());
         lines += &format!("{name}={version} {hash}\n");

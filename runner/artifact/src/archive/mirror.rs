@@ -68,12 +68,12 @@ impl HttpMirror {
         let today = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
         let today = today.date_naive().to_string();
         let snapshot = |archive| sources::snapshot(archive, suite.day.unwrap_or(&today));
-        let (main, security) = match variable(MIRROR).filter(|_| suite.day.is_none()) {
-            Some(main) => {
+        let (main, security) = match variable(MIRROR) {
+            Some(main) if suite.day.is_none() => {
                 let security = variable(SECURITY_MIRROR).unwrap_or(format!("{main}-security"));
                 (main, security)
             }
-            None => (snapshot("debian"), snapshot("debian-security")),
+            _ => (snapshot("debian"), snapshot("debian-security")),
         };
         let mirror = Self {
             http: HttpClient::new(),
@@ -102,7 +102,8 @@ impl HttpMirror {
         into: &Path,
         step: &ProgressStep,
     ) -> Result<Vec<PathBuf>, ArtifactError> {
-        let (mut files, mut done) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut done = 0;
         for stanza in packages {
             let progress = |bytes| step.set_position(done + bytes);
             let bytes = self.package(stanza, &progress)?;
@@ -206,11 +207,12 @@ impl HttpMirror {
             Some(bytes) => bytes,
             None => {
                 // While a mirror is updated, only this path still has the list that the Release file names.
-                let by_hash = url
-                    .rsplit_once('/')
-                    .filter(|_| release.get_single("Acquire-By-Hash") == Some("yes"));
-                let by_hash =
-                    by_hash.map(|(directory, _)| format!("{directory}/by-hash/SHA256/{hash}"));
+                let by_hash = if release.get_single("Acquire-By-Hash") == Some("yes") {
+                    url.rsplit_once('/')
+                        .map(|(directory, _)| format!("{directory}/by-hash/SHA256/{hash}"))
+                } else {
+                    None
+                };
                 let found =
                     match by_hash.and_then(|url| self.get(&url, size, hash, &|_| {}).ok()?) {
                         None => self.get(&url, size, hash, &|_| {})?,
@@ -306,7 +308,8 @@ pub(crate) fn listed_packages<'a>(
         let wanted = format!("{component}/binary-amd64/Packages{extension}");
         rows.iter().find_map(|row| {
             let mut words = row.split_whitespace();
-            let (hash, size) = (words.next()?, words.next()?.parse::<u64>().ok()?);
+            let hash = words.next()?;
+            let size = words.next()?.parse::<u64>().ok()?;
             (words.next()? == wanted).then(|| (hash, size, wanted.clone()))
         })
     };

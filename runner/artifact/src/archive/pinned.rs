@@ -97,7 +97,8 @@ impl PinnedPackages {
 
     /// The packages that an index lists, and the names and versions of the others.
     pub(super) fn split(&self, index: &PackageIndex) -> (Vec<Stanza>, Vec<(&str, &str)>) {
-        let (mut listed, mut replaced) = (Vec::new(), Vec::new());
+        let mut listed = Vec::new();
+        let mut replaced = Vec::new();
         for (name, version) in &self.versions {
             match index
                 .versions(name)

@@ -47,8 +47,10 @@ impl AptSource {
     /// Reads `Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1`.
     pub fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split('|');
-        let (origin, uri) = (fields.next()?, fields.next()?);
-        let (component, place) = (fields.next()?, fields.next()?);
+        let origin = fields.next()?;
+        let uri = fields.next()?;
+        let component = fields.next()?;
+        let place = fields.next()?;
         let file = place.rsplit_once(':').map_or(place, |(file, _)| file);
         ["Debian", "Ubuntu"].contains(&origin).then(|| Self {
             is_debian: origin == "Debian",

@@ -120,17 +120,16 @@ fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
     {
         let end = format!("-{kind}");
         let is_such = |name: &str| {
-            let version = name
-                .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])?
-                .strip_suffix(&end)?;
+            let rest = name.strip_prefix(KERNEL_PACKAGE_PREFIXES[0]);
+            let Some(version) = rest.and_then(|rest| rest.strip_suffix(&end)) else {
+                return false;
+            };
             // In `6.1.0-56-cloud`, the last part belongs to another flavor.
-            let parts = version.split('-');
-            parts
-                .into_iter()
+            version
+                .split('-')
                 .all(|part| part.starts_with(|c: char| c.is_ascii_digit()))
-                .then_some(())
         };
-        names.extend(archive.names().filter(|name| is_such(name).is_some()));
+        names.extend(archive.names().filter(|name| is_such(name)));
     }
     let all = names.into_iter().flat_map(|name| archive.versions(name));
     all.cloned().collect()

@@ -110,8 +110,8 @@ pub fn find_earlier_kernel(
     if !catalog.is_debian {
         return Ok(None);
     }
-    let (api, package) = (SnapshotApi::authenticated(), choice.package.as_deref());
-    let package = package.unwrap_or(choose::METAPACKAGES[0]);
+    let api = SnapshotApi::authenticated();
+    let package = choice.package.as_deref().unwrap_or(choose::METAPACKAGES[0]);
     let mut versions = Vec::from_iter(BTreeSet::from_iter(api.versions(package)?));
     versions.retain(|version| {
         compare_versions(version, &current.version).is_lt()

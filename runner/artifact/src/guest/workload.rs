@@ -138,7 +138,8 @@ fn build(
     require_cargo(&what)?;
     // All clients share one directory, and so the dependencies that they have in common.
     let directory = context.build.join("workload");
-    let (root, tools) = (directory.join("sources"), directory.join("tools"));
+    let root = directory.join("sources");
+    let tools = directory.join("tools");
     let recipe = CargoRecipe {
         package_dir: &root,
         root: &root,
@@ -171,7 +172,8 @@ fn build(
         .map_err(ArtifactError::io("lock", &directory))?;
     write_sources(&root, files)?;
     process::run_logged(&what, &mut command, context.log)?;
-    let (built, file) = (recipe.executable(), context.scratch.join("program"));
+    let built = recipe.executable();
+    let file = context.scratch.join("program");
     fs::copy(&built, &file).map_err(ArtifactError::io("copy", &built))?;
     Ok(ProducedArtifact {
         file,

@@ -238,11 +238,15 @@ impl ImageBuilder<'_> {
             }
             false => None,
         };
-        let settings = tree.content(container::SETTINGS);
-        let settings = settings.and_then(|text| serde_json::from_slice(text).ok());
+        let settings = match whole {
+            RootSource::Image(..) => tree
+                .content(container::SETTINGS)
+                .and_then(|text| serde_json::from_slice(text).ok()),
+            _ => None,
+        };
         Ok(BaseFilesystem {
             links_init: !(is_erofs && tree.contains("init")),
-            settings: settings.filter(|_| matches!(whole, RootSource::Image(..))),
+            settings,
             tree,
             disk,
         })

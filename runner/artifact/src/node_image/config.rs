@@ -186,10 +186,10 @@ impl<'a> Placeholders<'a> {
     fn process_name(&self, guest: &'a str) -> &'a str {
         let node = &self.plan.nodes[self.node];
         let is_upgrade = node.upgrades.iter().any(|process| process.guest == guest);
-        node.workloads
-            .first()
-            .filter(|_| is_upgrade)
-            .map_or(guest, |first| &first.guest)
+        match node.workloads.first() {
+            Some(first) if is_upgrade => &first.guest,
+            _ => guest,
+        }
     }
 
     fn fill(&self, text: &str, guest: Option<&'a str>) -> String {

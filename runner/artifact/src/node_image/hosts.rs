@@ -34,15 +34,17 @@ pub(super) fn hosts(plan: &Plan, viewer: &NodeSpec, is_container: bool) -> Vec<H
             .position(|nic| is_container && is_shared(nic))
             .unwrap_or(0);
         for (index, nic) in nics.iter().enumerate().filter(|(_, nic)| is_visible(nic)) {
-            let own = node
-                .hostname
-                .iter()
-                .chain([&node.name])
-                .chain(&node.aliases)
-                .filter(|_| index == main);
+            let own = (index == main).then(|| {
+                node.hostname
+                    .iter()
+                    .chain([&node.name])
+                    .chain(&node.aliases)
+            });
             let qualified = (index > 0).then(|| format!("{}.{}", node.name, nic.network));
             let mut names = Vec::new();
             for name in own
+                .into_iter()
+                .flatten()
                 .chain(&nic.aliases)
                 .chain(&qualified)
                 .filter(|name| !is_hidden(name))

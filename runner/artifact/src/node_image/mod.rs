@@ -271,7 +271,8 @@ impl<'a> ImageBuilder<'a> {
             return Ok(Arc::clone(shared));
         }
         let shared = Arc::new(self.make_shared(node, kernel)?);
-        let (bytes, root_disk) = (shared.archive.len(), shared.versions[0].root.is_some());
+        let bytes = shared.archive.len();
+        let root_disk = shared.versions[0].root.is_some();
         tracing::debug!(node = %node.name, bytes, root_disk, "built initrd");
         self.parts.shared.insert(key, Arc::clone(&shared));
         Ok(shared)
@@ -292,7 +293,8 @@ impl<'a> ImageBuilder<'a> {
         }
         let init = |this: &Self| init::for_model(this.store, &init::INIT_PROGRAM, this.plan.model);
         let (base, contents) = self.filesystem(node, kernel)?;
-        let (mut versions, mut upgrades) = (vec![contents], Vec::new());
+        let mut versions = vec![contents];
+        let mut upgrades = Vec::new();
         for other in setup::upgraded(node) {
             let (base, contents) = self.filesystem(&other, kernel)?;
             upgrades.push((
@@ -526,7 +528,10 @@ impl<'a> ImageBuilder<'a> {
     /// The converted content, if this is a script with CRLF line ends or a byte order mark and the
     /// machine model converts those.
     fn normalized(&self, path: &str, content: &[u8]) -> Option<Vec<u8>> {
-        normalize_script(path.as_bytes(), content).filter(|_| self.normalizes_scripts())
+        if !self.normalizes_scripts() {
+            return None;
+        }
+        normalize_script(path.as_bytes(), content)
     }
 
     fn wanted(

@@ -45,7 +45,8 @@ fn is_candidate(path: &[u8], with_runtimes: bool) -> bool {
 
 /// The address and content of a program's executable pages. The last one may be short.
 pub fn code_pages(program: &[u8]) -> Vec<(u64, &[u8])> {
-    let (file, mut pages) = (object::File::parse(program), Vec::new());
+    let file = object::File::parse(program);
+    let mut pages = Vec::new();
     let segments = file.iter().flat_map(|file| file.segments());
     for segment in segments.filter(is_executable).take(8) {
         let (start, length) = segment.file_range();
@@ -89,9 +90,11 @@ struct PageCollector {
 impl PageCollector {
     fn add_program(&mut self, program: &[u8]) {
         if program.starts_with(ELF_MAGIC) {
-            let first = end_of_go_runtime(program)
-                .filter(|_| !self.with_runtimes)
-                .unwrap_or(0);
+            let first = if self.with_runtimes {
+                0
+            } else {
+                end_of_go_runtime(program).unwrap_or(0)
+            };
             let pages = code_pages(program)
                 .into_iter()
                 .filter(|(address, _)| *address >= first);
@@ -101,7 +104,8 @@ impl PageCollector {
     }
 
     fn add_root_disk(&mut self, disk: &DiskImage) {
-        let (with_runtimes, mut magic) = (self.with_runtimes, [0; 4]);
+        let with_runtimes = self.with_runtimes;
+        let mut magic = [0; 4];
         let wanted = |path: &[u8]| is_candidate(path, with_runtimes);
         let filter = |content: Vec<u8>| {
             self.add_program(&content);
@@ -129,7 +133,9 @@ pub fn program_pages(plan: &Plan, images: &[NodeImage]) -> Option<ProgramPages> 
         .iter()
         .filter(|(_, it)| matches!(it.program, GuestSource::Workload { .. }));
     let workloads = Vec::from_iter(workloads.map(|(name, _)| super::program_path(name)));
-    let (mut keys, mut initrds, mut disks) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    let mut initrds = Vec::new();
+    let mut disks = Vec::new();
     for (index, (node, image)) in plan.nodes.iter().zip(images).enumerate() {
         if !plan.is_server(index) {
             continue;
@@ -184,7 +190,8 @@ mod tests {
     /// Recordings and remote workers have a root disk in memory.
     #[test]
     fn a_root_disk_has_the_same_programs_in_every_form() {
-        let (mut tree, mut expected) = (Initrd::new(), PageCollector::default());
+        let mut tree = Initrd::new();
+        let mut expected = PageCollector::default();
         let program = std::fs::read("/bin/sh").unwrap();
         expected.add_program(&program);
         assert!(!expected.hashes.is_empty());

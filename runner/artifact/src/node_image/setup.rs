@@ -91,15 +91,12 @@ pub(super) fn node_config(
     let original = original.unwrap_or(node);
     let mut setup = NodeSetup::default();
     for (process, name) in node.workloads.iter().zip(&original.workloads) {
-        let (Some(guest), name) = (plan.guests.get(&process.guest), &name.guest) else {
+        let Some(guest) = plan.guests.get(&process.guest) else {
             continue;
         };
-        add_readiness(
-            &mut setup,
-            name,
-            guest,
-            binds::sidecars(plan, node).any(|it| it.guest == process.guest),
-        );
+        let name = &name.guest;
+        let is_sidecar = binds::sidecars(plan, node).any(|it| it.guest == process.guest);
+        add_readiness(&mut setup, name, guest, is_sidecar);
         let start = contents.programs.get(&process.guest);
         if let Some(mut container) = start.and_then(|it| it.container.clone()) {
             // A guest with only test commands has no entry point.
@@ -136,7 +133,9 @@ pub(super) fn node_config(
     setup.disk_options = options
         .map(|disk| (disk.name.clone(), disk.options.clone()))
         .collect();
-    setup.scratch = config::mount(&scratch_disk()).filter(|_| contents.needs_scratch_disk(node));
+    if contents.needs_scratch_disk(node) {
+        setup.scratch = config::mount(&scratch_disk());
+    }
     setup.sysctls.clone_from(&node.sysctls);
     add_volumes(&mut setup, plan, node);
     binds::add_binds(&mut setup, plan, node);
