@@ -228,12 +228,11 @@ fn assignments(
 }
 
 fn limits(cx: &mut ComposeContext, node: &Yaml) -> Vec<Declaration> {
+    if !cx.has(ModelRule::ContainerLimits) {
+        return Vec::new();
+    }
     let mut out = Vec::new();
-    for (name, limit) in node
-        .entries()
-        .filter(|_| cx.has(ModelRule::ContainerLimits))
-        .collect::<Vec<_>>()
-    {
+    for (name, limit) in node.entries() {
         let values = ["soft", "hard"].map(|key| {
             Some(Declaration::int(
                 key,
@@ -288,7 +287,8 @@ fn restart(cx: &mut ComposeContext, node: &Yaml) -> Option<Declaration> {
 /// Translates `healthcheck` to the children of `ready`.
 pub(crate) fn probe(cx: &mut ComposeContext, service: &Yaml) -> Vec<Declaration> {
     let check = &service["healthcheck"];
-    let (test, timeout) = (&check["test"], &check["timeout"]);
+    let test = &check["test"];
+    let timeout = &check["timeout"];
     let state = |state| vec![Declaration::text("state", service.span, state)];
     let words = match &test.texts()[..] {
         _ if check["disable"].flag() == Some(true) => return state("started"),

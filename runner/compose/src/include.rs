@@ -70,16 +70,16 @@ fn load(cx: &mut ComposeContext, entry: &Yaml, directory: &Path) -> Option<Yaml>
     let source = entry.entry("path").unwrap_or(entry);
     let files = paths(source);
     let is_remote = |text: &str| text.contains("://") || text.starts_with("git@");
-    let Some(first) = files
-        .first()
-        .filter(|_| !source.text().is_some_and(is_remote))
-    else {
-        cx.invalid(
-            entry.span,
-            "include",
-            "the path of a local file, or a mapping with `path`",
-        );
-        return None;
+    let first = match files.first() {
+        Some(first) if !source.text().is_some_and(is_remote) => first,
+        _ => {
+            cx.invalid(
+                entry.span,
+                "include",
+                "the path of a local file, or a mapping with `path`",
+            );
+            return None;
+        }
     };
     if cx.including.contains(first) || cx.including.len() == MAX_DEPTH {
         let message = "`include` forms a cycle or is more than 64 levels deep";
@@ -121,7 +121,9 @@ fn load(cx: &mut ComposeContext, entry: &Yaml, directory: &Path) -> Option<Yaml>
 fn resolve_defaults(cx: &ComposeContext, service: &mut Yaml, directory: &Path) {
     let fill = |assignments: Option<&mut Yaml>| {
         for (name, value) in assignments.and_then(Yaml::map_mut).into_iter().flatten() {
-            if let Some(text) = cx.variable(name).filter(|_| value.is_null()) {
+            if value.is_null()
+                && let Some(text) = cx.variable(name)
+            {
                 value.value = YamlValue::Text(text);
             }
         }

@@ -80,11 +80,11 @@ impl<'a> ServicePlacement<'a> {
         let mut direct = BTreeMap::new();
         for (name, service) in self.services.entries() {
             let Some(owner) = network_owner(service) else {
-                direct.extend(
-                    self.job_owner(name)
-                        .filter(|_| !suite.runs_in(name))
-                        .map(|owner| (name, owner)),
-                );
+                if let Some(owner) = self.job_owner(name)
+                    && !suite.runs_in(name)
+                {
+                    direct.insert(name, owner);
+                }
                 continue;
             };
             let span = service["network_mode"].span;
@@ -137,7 +137,10 @@ impl<'a> ServicePlacement<'a> {
             .services
             .entries()
             .filter(|(_, it)| dependencies(it).contains_key(name));
-        let (owner, service) = waiting.next().filter(|_| waiting.next().is_none())?;
+        let (owner, service) = waiting.next()?;
+        if waiting.next().is_some() {
+            return None;
+        }
         let sources = |service: &'a Yaml| {
             service["volumes"]
                 .items()
@@ -213,7 +216,8 @@ impl<'a> ServicePlacement<'a> {
 
     /// Whether the node of `service` waits for that of `other`, directly or not.
     pub fn waits_for(&self, service: &'a str, other: &str) -> bool {
-        let (mut pending, mut seen) = (vec![service], BTreeSet::new());
+        let mut pending = vec![service];
+        let mut seen = BTreeSet::new();
         while let Some(name) = pending.pop() {
             pending.extend(
                 dependencies(&self.services[name])
@@ -227,11 +231,11 @@ impl<'a> ServicePlacement<'a> {
 }
 
 fn replicas(cx: &mut ComposeContext, service: &Yaml) -> usize {
+    if !cx.has(ModelRule::ServiceReplicas) {
+        return 1;
+    }
     let mut counts = [&service["scale"], &service["deploy"]["replicas"]].into_iter();
-    let Some(count) = counts
-        .find(|count| !count.is_null())
-        .filter(|_| cx.has(ModelRule::ServiceReplicas))
-    else {
+    let Some(count) = counts.find(|count| !count.is_null()) else {
         return 1;
     };
     let valid = count

@@ -91,7 +91,9 @@ pub(crate) fn merge_documents(
     let mut project = Yaml::new(ComposeSpan::default(), YamlValue::Null);
     let mut extended_files = BTreeMap::new();
     for mut document in documents {
-        prepare(cx, &mut document, directory)?;
+        if !prepare(cx, &mut document, directory) {
+            return None;
+        }
         let included = include::load_all(cx, &document["include"], directory)?;
         let services = document["services"].clone();
         // A service can also extend one that the document includes.
@@ -141,12 +143,13 @@ pub(crate) fn read_documents(
     Some(documents)
 }
 
-fn prepare(cx: &mut ComposeContext, document: &mut Yaml, directory: &Path) -> Option<()> {
+/// Returns whether the project is still free of errors.
+fn prepare(cx: &mut ComposeContext, document: &mut Yaml, directory: &Path) -> bool {
     variables::interpolate(cx, document);
     if !cx.has_errors() {
         canonical::rewrite(cx, document, directory);
     }
-    (!cx.has_errors()).then_some(())
+    !cx.has_errors()
 }
 
 /// The name comes first because values can refer to it as a variable.
@@ -202,7 +205,9 @@ fn extend(
     if let Some(file) = file.filter(|file| !files.contains_key(*file)) {
         let mut project = Yaml::new(extends.span, YamlValue::Null);
         for mut document in read_documents(cx, Path::new(file), Some(extends["file"].span))? {
-            prepare(cx, &mut document, &directory_of(Path::new(file)))?;
+            if !prepare(cx, &mut document, &directory_of(Path::new(file))) {
+                return None;
+            }
             merge(&mut project, document, &[]);
         }
         files.insert(file.to_owned(), Rc::new(project));

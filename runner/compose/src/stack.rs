@@ -42,7 +42,8 @@ pub(crate) fn declare(
         used_networks: BTreeMap::new(),
     };
     let storage = ProjectStorage::new(cx, project, placement);
-    let (mut out, mut nodes) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut nodes = Vec::new();
     for (name, service) in services.entries() {
         out.push(stack.guest(cx, name).with(storage.files(cx, name)));
         if placement.owner(name) == name {
@@ -67,11 +68,11 @@ pub(crate) fn declare(
             .entry(name)
             .map_or(first_use, |network| network.key_span);
         let network = Declaration::text("network", span, &stack.network_names[name]);
-        out.push(
-            network.with(subnet(cx, &project["networks"][name]).or_else(|| {
-                implied_subnet(project, name).filter(|_| cx.has(ModelRule::ImpliedSubnets))
-            })),
-        );
+        let mut subnet = subnet(cx, &project["networks"][name]);
+        if subnet.is_none() && cx.has(ModelRule::ImpliedSubnets) {
+            subnet = implied_subnet(project, name);
+        }
+        out.push(network.with(subnet));
     }
     [out, nodes, suite.declarations.clone()].concat()
 }
@@ -92,7 +93,8 @@ impl<'a> ComposeStack<'a> {
     }
 
     fn guest(&self, cx: &mut ComposeContext, name: &str) -> Declaration {
-        let (service, placement) = (&self.services[name], self.placement);
+        let service = &self.services[name];
+        let placement = self.placement;
         let span = service.key_span;
         let mut probe = guest::probe(cx, service);
         if self.is_awaited(name, "completed") && !self.is_awaited(name, "healthy") {
@@ -113,9 +115,12 @@ impl<'a> ComposeStack<'a> {
 
     /// The nodes of a service that is not a sidecar, without their mounts.
     fn nodes(&mut self, cx: &mut ComposeContext, name: &'a str) -> Vec<Declaration> {
-        let (services, placement) = (self.services, self.placement);
-        let (service, members) = (&services[name], placement.members(name));
-        let (span, replicas) = (service.key_span, placement.nodes(name));
+        let services = self.services;
+        let placement = self.placement;
+        let service = &services[name];
+        let members = placement.members(name);
+        let span = service.key_span;
+        let replicas = placement.nodes(name);
         let role = if self.is_awaited(name, "completed") {
             "job"
         } else {
@@ -145,7 +150,8 @@ impl<'a> ComposeStack<'a> {
 
     fn attachments(&mut self, cx: &mut ComposeContext, own_name: &str) -> Vec<Declaration> {
         let service = &self.services[own_name];
-        let (networks, mode) = (&service["networks"], &service["network_mode"]);
+        let networks = &service["networks"];
+        let mode = &service["network_mode"];
         let mut wanted: Vec<_> = networks
             .entries()
             .map(|(name, entry)| (name, entry.key_span))
@@ -161,9 +167,11 @@ impl<'a> ComposeStack<'a> {
             };
             self.used_networks.entry(name).or_insert(span);
             let address = networks[name]["ipv4_address"].declare("address");
-            let aliases = networks[name]["aliases"]
-                .declare("alias")
-                .filter(|_| cx.has(ModelRule::ContainerNames));
+            let aliases = if cx.has(ModelRule::ContainerNames) {
+                networks[name]["aliases"].declare("alias")
+            } else {
+                None
+            };
             out.push(
                 Declaration::text("network", span, valid)
                     .with(address)
@@ -181,8 +189,10 @@ impl<'a> ComposeStack<'a> {
 
     /// What the service's node waits for on its behalf.
     fn dependencies(&self, cx: &mut ComposeContext, name: &'a str) -> Vec<Declaration> {
-        let (placement, mut out) = (self.placement, Vec::new());
-        let (service, owner) = (&self.services[name], placement.owner(name));
+        let placement = self.placement;
+        let mut out = Vec::new();
+        let service = &self.services[name];
+        let owner = placement.owner(name);
         if service["networks"].keys().next().is_some()
             && service["network_mode"].non_empty().is_some()
         {
@@ -223,10 +233,8 @@ impl<'a> ComposeStack<'a> {
         service: &str,
         entry: &Yaml,
     ) -> Declaration {
-        let (span, members) = (
-            entry.key_span,
-            self.placement.members(self.placement.owner(service)),
-        );
+        let span = entry.key_span;
+        let members = self.placement.members(self.placement.owner(service));
         // A node is ready once its jobs have completed, and its other programs never do.
         let is_job = |member: &&str| self.is_awaited(member, "completed");
         let state = match condition(entry) {
@@ -272,7 +280,8 @@ impl<'a> ComposeStack<'a> {
         };
         let (own, span) =
             limit(&members[0]).unwrap_or((DEFAULT_MEMORY_MIB, self.services[members[0]].key_span));
-        let (mut together, mut alone) = (own.max(MIN_MEMORY_MIB), 0);
+        let mut together = own.max(MIN_MEMORY_MIB);
+        let mut alone = 0;
         for sidecar in &members[1..] {
             let mib = limit(sidecar).map_or(MIN_MEMORY_MIB, |(mib, _)| mib);
             match network_owner(&self.services[sidecar]) {

@@ -109,13 +109,12 @@ impl<'a> ProjectStorage<'a> {
         project: &'a Yaml,
         placement: &'a ServicePlacement<'a>,
     ) -> Self {
-        let (shared, repeats) = Default::default();
         let mut storage = Self {
             project,
             placement,
             mounts: Vec::new(),
-            shared,
-            repeats,
+            shared: BTreeMap::new(),
+            repeats: BTreeMap::new(),
         };
         let services = &project["services"];
         let mut entries = services
@@ -207,10 +206,10 @@ impl<'a> ProjectStorage<'a> {
 
     /// The path of a service's root directory on its node, without a final slash.
     fn root(&self, service: &str) -> String {
-        let guest = self
-            .placement
-            .guest(service)
-            .filter(|_| self.placement.owner(service) != service);
+        if self.placement.owner(service) == service {
+            return String::new();
+        }
+        let guest = self.placement.guest(service);
         guest.map_or(String::new(), |guest| format!("{SIDECARS}/{guest}"))
     }
 
@@ -257,10 +256,12 @@ impl<'a> ProjectStorage<'a> {
 
     /// The mounts of the node of `owner`, with outer ones first.
     pub fn mounts(&self, cx: &mut ComposeContext, owner: &'a str) -> Vec<Declaration> {
-        let (mut out, members) = (Vec::new(), self.placement.members(owner));
+        let mut out = Vec::new();
+        let members = self.placement.members(owner);
         let mut names = NameAllocator::new(&["root"], MAX_DISK_NAME);
         for (index, mount) in members.iter().flat_map(|member| self.of_service(member)) {
-            let (span, target) = (mount.entry.span, self.path(mount));
+            let span = mount.entry.span;
+            let target = self.path(mount);
             let first = self
                 .repeats
                 .get(&index)
@@ -300,21 +301,16 @@ impl<'a> ProjectStorage<'a> {
                 }
             });
         }
-        for member in members
-            .iter()
-            .filter(|_| cx.has(ModelRule::ContainerLimits))
-        {
-            let size = &self.project["services"][member]["shm_size"];
-            let is_taken = self
-                .of_service(member)
-                .any(|(_, mount)| mount.target == Path::new(SHARED_MEMORY));
-            if let Some(bytes @ 1..) = size
-                .text()
-                .and_then(scalars::size_bytes)
-                .filter(|_| !is_taken)
-            {
-                let target = self.root(member) + SHARED_MEMORY;
-                out.push(tmpfs(size.span, &target, &format!("size={bytes}")));
+        if cx.has(ModelRule::ContainerLimits) {
+            for member in &members {
+                let size = &self.project["services"][member]["shm_size"];
+                let is_taken = self
+                    .of_service(member)
+                    .any(|(_, mount)| mount.target == Path::new(SHARED_MEMORY));
+                if !is_taken && let Some(bytes @ 1..) = size.text().and_then(scalars::size_bytes) {
+                    let target = self.root(member) + SHARED_MEMORY;
+                    out.push(tmpfs(size.span, &target, &format!("size={bytes}")));
+                }
             }
         }
         out.push(disk("root", self.project["services"][owner].key_span, "/"));
