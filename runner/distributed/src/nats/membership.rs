@@ -98,7 +98,8 @@ impl CampaignMembership {
     }
 
     async fn take_part(&self) -> NatsResult {
-        let (link, name) = (&self.campaign.link, self.shared.identity.id.to_string());
+        let link = &self.campaign.link;
+        let name = self.shared.identity.id.to_string();
         let mut orders = link
             .subscribe(self.campaign.subject(&format!("order.{name}")))
             .await?;
