@@ -99,12 +99,10 @@ pub fn require_small(plan: &Plan) -> FuzzResult {
         node.memory_bytes <= 64 << 20 && node.engine != EngineSetting::Kvm && node.pin.is_empty()
     };
     require_few_faults(plan)?;
-    Ok(plan
-        .nodes
-        .iter()
-        .all(is_small)
-        .then_some(())
-        .ok_or("too costly")?)
+    if !plan.nodes.iter().all(is_small) {
+        return Err("too costly".into());
+    }
+    Ok(())
 }
 
 /// Refuses valid plans whose faults take a bounded, but long, time within one window.

@@ -9,7 +9,8 @@ use super::split_parts;
 
 /// Reads the input as JUnit XML and as a test runner's output.
 pub fn test_results(input: &[u8]) {
-    let (text, mut cases) = (String::from_utf8_lossy(input), Vec::new());
+    let text = String::from_utf8_lossy(input);
+    let mut cases = Vec::new();
     drop(cases_in_junit(&text, &mut cases));
     drop(cases_in_output(&text, &mut cases));
     assert!(cases.len() <= input.len(), "more cases than bytes");
@@ -29,7 +30,9 @@ pub fn test_results_seeds() -> Vec<Vec<u8>> {
 /// Decodes the parts of the input as the segments of a TCP connection, sent by client and server in turn.
 pub fn requests(input: &[u8]) {
     let mut timeline = RunTimeline::of_nodes(["client", "server"]);
-    let (ips, ports, mut next) = ([[10, 0, 0, 1], [10, 0, 0, 2]], [40_000, 80], [0, 0]);
+    let ips = [[10, 0, 0, 1], [10, 0, 0, 2]];
+    let ports = [40_000, 80];
+    let mut next = [0, 0];
     let parts = [&[][..], &[]].into_iter().chain(split_parts(input));
     for (number, payload) in parts.enumerate() {
         let (own, other) = (number % 2, 1 - number % 2);
