@@ -115,8 +115,9 @@ impl Plan {
     /// The node that stores shared volumes.
     #[must_use]
     pub fn volume_node(&self) -> Option<&NodeSpec> {
-        let last = self.nodes.last().filter(|node| node.name == VOLUME_NODE);
-        last.filter(|_| self.nodes.iter().any(|node| !node.volumes.is_empty()))
+        let last = self.nodes.last().filter(|node| node.name == VOLUME_NODE)?;
+        let has_volumes = self.nodes.iter().any(|node| !node.volumes.is_empty());
+        has_volumes.then_some(last)
     }
 
     /// Whether a node's programs wait for the host at each boot: for other nodes, a `join` or an

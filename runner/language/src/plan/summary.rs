@@ -65,7 +65,9 @@ impl CompiledPlan {
         } else {
             format!(" [{}]", one_line(&plan.variant))
         };
-        let (name, hash, model) = (one_line(&plan.name), plan.hash(), plan.model);
+        let name = one_line(&plan.name);
+        let hash = plan.hash();
+        let model = plan.model;
         let _ = writeln!(
             out,
             "{name}{variant}   plan {hash:.16}   machine model {model}"

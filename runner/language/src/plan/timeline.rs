@@ -111,16 +111,15 @@ impl Plan {
         if let Some(vcpus) = start.vcpus {
             for index in self.single_vcpu_servers() {
                 let node = &mut self.nodes[index];
-                (node.vcpus, node.interleave) = (
-                    vcpus,
-                    InterleaveSpec::Races {
-                        max: InterleaveSpec::DEFAULT_MAX,
-                    },
-                );
+                node.vcpus = vcpus;
+                node.interleave = InterleaveSpec::Races {
+                    max: InterleaveSpec::DEFAULT_MAX,
+                };
             }
         }
         let own = &mut self.ready.start;
-        (own.vcpus, own.crash) = (start.vcpus.or(own.vcpus), start.crash.or(own.crash));
+        own.vcpus = start.vcpus.or(own.vcpus);
+        own.crash = start.crash.or(own.crash);
     }
 }
 

@@ -119,9 +119,10 @@ impl ComposeHost for ComposeLoader<'_> {
 
     fn variable(&self, name: &str) -> Option<String> {
         // An untrusted file must not copy the user's secrets into a report.
-        std::env::var(name)
-            .ok()
-            .filter(|_| self.confined_to.is_none())
+        if self.confined_to.is_some() {
+            return None;
+        }
+        std::env::var(name).ok()
     }
 }
 
@@ -249,7 +250,8 @@ fn entry(declaration: Declaration) -> TreeEntry {
 
 fn set_spans(entries: &mut [TreeEntry], span: Span) {
     for entry in entries {
-        (entry.key_span, entry.value.span) = (span, span);
+        entry.key_span = span;
+        entry.value.span = span;
         if let RawValue::Node(args, children) = &mut entry.value.raw {
             args.iter_mut().for_each(|arg| arg.span = span);
             set_spans(children, span);

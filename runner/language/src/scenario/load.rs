@@ -302,7 +302,8 @@ impl ScenarioLoader<'_> {
             .path
             .canonicalize()
             .unwrap_or_else(|_| source.path.clone());
-        let (language, text) = (source.language, source.text.clone());
+        let language = source.language;
+        let text = source.text.clone();
         let is_compose = is_compose(&source.path);
         let file = self.sources.add(source);
         let block = match language {
@@ -467,11 +468,11 @@ impl ScenarioLoader<'_> {
         }
         let without = include.texts("without");
         let left_out = |name: &str| without.iter().any(|one| one.value == name);
-        // The nodes must boot the same images with any subset of the faults, or findings would not reproduce.
-        let dropped = file.block("faults").filter(|_| left_out("faults"));
-        let preloads = dropped.map(|faults| preloads(faults));
-        file.fields.extend(preloads.unwrap_or_default());
         if left_out("faults") {
+            // The nodes must boot the same images with any subset of the faults, or findings would not
+            // reproduce.
+            let preloads = file.block("faults").map(|faults| preloads(faults));
+            file.fields.extend(preloads.unwrap_or_default());
             withhold_standard_faults(&mut file);
         }
         file.fields.retain(|field| !left_out(field.key.name));

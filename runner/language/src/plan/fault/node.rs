@@ -38,10 +38,11 @@ impl CrashState {
     fn parse_pattern(digits: &str) -> Option<Self> {
         let lowest_last = String::from_iter(digits.chars().rev());
         let is_binary = digits.len() <= 32 && digits.bytes().all(|digit| b"01".contains(&digit));
+        if !is_binary {
+            return None;
+        }
         Some(Self::Pattern {
-            bits: u32::from_str_radix(&lowest_last, 2)
-                .ok()
-                .filter(|_| is_binary)?,
+            bits: u32::from_str_radix(&lowest_last, 2).ok()?,
             length: digits.len() as u8,
         })
     }
@@ -66,9 +67,10 @@ impl CrashState {
                     ),
             );
         }
-        lower
-            .require(ModelRule::AimedFaults, key, block.span_of(key))
-            .and(state)
+        if !lower.require(ModelRule::AimedFaults, key, block.span_of(key)) {
+            return None;
+        }
+        state
     }
 }
 

@@ -138,7 +138,9 @@ impl OperationAction {
         lower: &mut Lowerer<'_>,
         block: &ScenarioBlock,
     ) -> Option<Self> {
-        lower.require(ModelRule::AimedFaults, block.section.name, block.span)?;
+        if !lower.require(ModelRule::AimedFaults, block.section.name, block.span) {
+            return None;
+        }
         let target = lower.target(block)?;
         let mut connection = || {
             Some(ConnectionFilter {
@@ -168,7 +170,9 @@ impl OperationAction {
             },
             OperationFaultKind::ConnectionHold => {
                 let connection = connection()?;
-                lower.require(ModelRule::Tolerances, block.section.name, block.span)?;
+                if !lower.require(ModelRule::Tolerances, block.section.name, block.span) {
+                    return None;
+                }
                 Self::ConnectionHold { connection }
             }
             OperationFaultKind::ConnectionReset => Self::ConnectionReset {

@@ -75,7 +75,9 @@ impl ProcessAction {
                 restart_after: block.range("restart-after").map(DurationRange::from),
             },
             ProcessKind::Join => {
-                lower.check_spares(&target.from, block.span)?;
+                if !lower.check_spares(&target.from, block.span) {
+                    return None;
+                }
                 Self::Join { target }
             }
             ProcessKind::ProcessPause => Self::ProcessPause { target, process },

@@ -61,7 +61,8 @@ impl Lowerer<'_> {
     }
 
     pub(in crate::plan) fn action_use(&mut self, block: &ScenarioBlock) -> Option<ActionUse> {
-        let (id, mut target) = (block.spanned_text("id")?, self.target(block)?);
+        let id = block.spanned_text("id")?;
+        let mut target = self.target(block)?;
         let Some((action, declared)) = self.declared_actions.get(id.value).cloned() else {
             let known = Vec::from_iter(self.declared_actions.keys().cloned());
             self.report_undefined(

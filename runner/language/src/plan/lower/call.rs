@@ -60,10 +60,14 @@ impl Lowerer<'_> {
         block: &ScenarioBlock,
         window: &FaultWindow,
     ) -> Option<(FaultTrigger, String)> {
-        self.require(ModelRule::AimedFaults, "syscall", block.span_of("syscall"))?;
+        if !self.require(ModelRule::AimedFaults, "syscall", block.span_of("syscall")) {
+            return None;
+        }
         let after = block.section.name == "after";
         let start_ns = block.amount("start")?;
-        self.check_in_window("`start`", start_ns, block.span_of("start"), window)?;
+        if !self.check_in_window("`start`", start_ns, block.span_of("start"), window) {
+            return None;
+        }
         let mut trigger = CallTrigger {
             syscalls: block
                 .texts("syscall")
@@ -96,7 +100,8 @@ impl Lowerer<'_> {
                 "can't be combined with `edge`",
             );
             self.require_for_keys(ModelRule::EdgeTriggers, block, &["edge"]);
-            (trigger.syscalls, trigger.site) = (vec!["edge".to_owned()], Some(edge as u32));
+            trigger.syscalls = vec!["edge".to_owned()];
+            trigger.site = Some(edge as u32);
         }
         let label = format!("@{} {}", block.section.name, trigger.syscalls.join(","));
         Some((FaultTrigger::Call(trigger), label))

@@ -111,7 +111,8 @@ impl Lowerer<'_> {
                 })
             }
         };
-        let (mut out, omitted_nodes) = (Vec::new(), self.omitted_nodes(body));
+        let mut out = Vec::new();
+        let omitted_nodes = self.omitted_nodes(body);
         for block in body.blocks("node") {
             let Some(name) = &block.name else { continue };
             let joined = self.with_templates(block, &templates);
@@ -132,7 +133,8 @@ impl Lowerer<'_> {
                 );
                 return out;
             }
-            let (first_pending, before) = (self.pending_texts.len(), out.len());
+            let first_pending = self.pending_texts.len();
+            let before = out.len();
             let mut first = self.node(&joined, body, default_kernel.as_ref());
             self.add_volumes(&joined, &mut first);
             for node_name in names {
@@ -568,7 +570,8 @@ pub(super) fn process_spec(
     node: &ScenarioBlock,
     guest_use: &ScenarioBlock,
 ) -> ProcessSpec {
-    let (mut args, mut env) = (guest.args.clone(), guest.env.clone());
+    let mut args = guest.args.clone();
+    let mut env = guest.env.clone();
     args.extend(guest_use.texts("args").into_iter().map(|text| text.value));
     let overrides = node.map("env").into_iter().chain(guest_use.map("env"));
     env.extend(overrides.map(|(name, value)| (name.value, value)));

@@ -112,8 +112,9 @@ impl Lowerer<'_> {
         window: &FaultWindow,
         budget: &FaultBudget,
     ) -> (Vec<ScheduledFaults>, Vec<TimedFault>) {
-        let (mut names, mut schedule, mut timed_faults) =
-            (UniqueNames::default(), Vec::new(), Vec::new());
+        let mut names = UniqueNames::default();
+        let mut schedule = Vec::new();
+        let mut timed_faults = Vec::new();
         let mut explicit: BTreeMap<String, Span> = BTreeMap::new();
         for (key, trigger_block) in triggers(block) {
             let Some((trigger, label)) = self.trigger(key, trigger_block, window) else {
@@ -172,7 +173,7 @@ impl Lowerer<'_> {
         key: &str,
         rule: ModelRule,
     ) -> bool {
-        faults.bool(key) && self.require(rule, key, faults.span_of(key)).is_some()
+        faults.bool(key) && self.require(rule, key, faults.span_of(key))
     }
 
     fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {
@@ -186,7 +187,8 @@ impl Lowerer<'_> {
 
     fn has_sync_errors(&mut self, faults: &ScenarioBlock) -> bool {
         const NAME: &str = "sync-error";
-        let (names, span) = (faults.texts("exhaustive"), faults.span_of("exhaustive"));
+        let names = faults.texts("exhaustive");
+        let span = faults.span_of("exhaustive");
         if names.iter().all(|name| name.value != NAME) {
             return false;
         }
@@ -197,7 +199,7 @@ impl Lowerer<'_> {
                 "needs another fault beside `sync-error`",
             );
         }
-        self.require(ModelRule::PageErrors, NAME, span).is_some()
+        self.require(ModelRule::PageErrors, NAME, span)
     }
 
     /// The time that the default quiet period of `quiet_ns` lacks for a verdict on recovery.
@@ -293,7 +295,9 @@ impl Lowerer<'_> {
         match variant(kind) {
             TriggerKind::At => {
                 let at_ns = block.amount("time")?;
-                self.check_in_window("the fault time", at_ns, block.span_of("time"), window)?;
+                if !self.check_in_window("the fault time", at_ns, block.span_of("time"), window) {
+                    return None;
+                }
                 Some((FaultTrigger::At { at_ns }, format!("@{}", duration(at_ns))))
             }
             TriggerKind::Every => self.every(block, window),
@@ -319,16 +323,19 @@ impl Lowerer<'_> {
             return None;
         }
         let start_ns = block.amount("start").unwrap_or(period_ns);
-        self.check_in_window(
+        let start_key = if block.has("start") {
+            "start"
+        } else {
+            "period"
+        };
+        if !self.check_in_window(
             "the first occurrence",
             start_ns,
-            block.span_of(if block.has("start") {
-                "start"
-            } else {
-                "period"
-            }),
+            block.span_of(start_key),
             window,
-        )?;
+        ) {
+            return None;
+        }
         let until_ns = self.until(block, window);
         if until_ns <= start_ns {
             self.push(
@@ -358,12 +365,14 @@ impl Lowerer<'_> {
         window: &FaultWindow,
     ) -> Option<(FaultTrigger, String)> {
         let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
-        self.check_in_window(
+        if !self.check_in_window(
             "the start of the interval",
             start_ns,
             block.span_of("start"),
             window,
-        )?;
+        ) {
+            return None;
+        }
         if end_ns <= start_ns {
             self.push(
                 Diag::error(
@@ -490,15 +499,15 @@ impl Lowerer<'_> {
         at_ns: u64,
         span: Span,
         window: &FaultWindow,
-    ) -> Option<()> {
+    ) -> bool {
         if at_ns < window.quiet_from_ns {
-            return Some(());
+            return true;
         }
         // An empty fault window has already been reported.
         if window.quiet_from_ns > 0 {
             self.report_too_late(what, at_ns, span, window);
         }
-        None
+        false
     }
 
     fn report_too_late(&mut self, what: &str, at_ns: u64, span: Span, window: &FaultWindow) {

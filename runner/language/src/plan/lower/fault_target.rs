@@ -123,14 +123,14 @@ impl Lowerer<'_> {
             true => self.fixed_set(&block.texts("among"), block.span_of("among"))?,
             false => SYSTEM_NODES.to_owned(),
         };
-        self.reject_live_set(&among, block.span_of("among"))?;
+        if self.reject_live_set(&among, block.span_of("among")) {
+            return None;
+        }
         self.require_for_keys(ModelRule::Tolerances, block, &["shape"]);
         match written.as_slice() {
             ["shape"] => self.partial(block, among),
             ["side", "shape"] if block.text("shape") == Some("ring") && !block.has("among") => {
-                let sides = self.sides(block)?;
-                self.check_shape(block, PartitionShape::Ring, sides.len())?;
-                Some(PartitionLayout::Ring { sides })
+                self.ring(block)
             }
             ["side"] if block.has("among") => {
                 self.push(
@@ -197,7 +197,8 @@ impl Lowerer<'_> {
         let target = self.target_of(block, "isolate")?;
         if among == SYSTEM_NODES {
             // The workload takes part if it is isolated itself, or is all that remains for the other side.
-            let (isolated, system) = (self.members(&target.from), self.members(SYSTEM_NODES));
+            let isolated = self.members(&target.from);
+            let system = self.members(SYSTEM_NODES);
             let is_fixed = !self.live.sets.contains_key(&target.from);
             if isolated.last() > system.last()
                 || is_fixed && target.pick == NodePick::All && isolated == system
@@ -208,21 +209,26 @@ impl Lowerer<'_> {
         Some(PartitionLayout::Isolate { target, among })
     }
 
+    fn ring(&mut self, block: &ScenarioBlock) -> Option<PartitionLayout> {
+        let sides = self.sides(block)?;
+        if !self.check_shape(block, PartitionShape::Ring, sides.len()) {
+            return None;
+        }
+        Some(PartitionLayout::Ring { sides })
+    }
+
     fn partial(&mut self, block: &ScenarioBlock, among: String) -> Option<PartitionLayout> {
         let shape = choice(block, "shape")?;
-        self.check_shape(block, shape, self.members(&among).len())?;
+        if !self.check_shape(block, shape, self.members(&among).len()) {
+            return None;
+        }
         Some(PartitionLayout::Partial { shape, among })
     }
 
-    fn check_shape(
-        &mut self,
-        block: &ScenarioBlock,
-        shape: PartitionShape,
-        nodes: usize,
-    ) -> Option<()> {
+    fn check_shape(&mut self, block: &ScenarioBlock, shape: PartitionShape, nodes: usize) -> bool {
         let least = shape.least_nodes();
         if nodes >= least {
-            return Some(());
+            return true;
         }
         let diag = Diag::error(
             codes::TOO_FEW_NODES,
@@ -230,7 +236,7 @@ impl Lowerer<'_> {
         )
         .label(block.span_of("shape"), "too few nodes");
         self.push(diag.help("add nodes, or use `shape=\"link\"`"));
-        None
+        false
     }
 
     fn sides(&mut self, block: &ScenarioBlock) -> Option<Vec<String>> {

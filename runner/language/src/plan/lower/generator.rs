@@ -83,10 +83,7 @@ impl Lowerer<'_> {
             };
             self.require_actions(&kinds, random.span_of("from"));
             let start_ns = random.amount("start").unwrap_or(0);
-            if self
-                .check_in_window("`start`", start_ns, random.span_of("start"), window)
-                .is_none()
-            {
+            if !self.check_in_window("`start`", start_ns, random.span_of("start"), window) {
                 continue;
             }
             let until_ns = self.until(random, window);

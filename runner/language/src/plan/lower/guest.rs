@@ -296,7 +296,9 @@ impl Lowerer<'_> {
             (None, false) => Some(ReadinessProbe::Command(command)),
             (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
             (None, true) if ready.has("state") => {
-                self.require(ModelRule::Containers, "state", ready.span_of("state"))?;
+                if !self.require(ModelRule::Containers, "state", ready.span_of("state")) {
+                    return None;
+                }
                 Some(match ready.text("state") {
                     Some("completed") => ReadinessProbe::Completed,
                     _ => ReadinessProbe::Started,

@@ -52,7 +52,9 @@ impl Lowerer<'_> {
         container: &mut ContainerSpec,
     ) -> Option<GuestSource> {
         for key in IMAGE_KEYS.iter().filter(|key| block.has(key.name)) {
-            self.require(ModelRule::Containers, key.name, block.span_of(key.name))?;
+            if !self.require(ModelRule::Containers, key.name, block.span_of(key.name)) {
+                return None;
+            }
         }
         let build = block.block("build-image");
         let text = build.map_or(block.spanned_text("image"), |build| {
@@ -64,7 +66,8 @@ impl Lowerer<'_> {
             let references = &mut self.origins.image_references;
             references.insert(guest.to_owned(), reference.to_owned());
         }
-        let (tag, wants_facts) = (block.text("image-tag"), self.has(ModelRule::Containers));
+        let tag = block.text("image-tag");
+        let wants_facts = self.has(ModelRule::Containers);
         let request = ImageRequest {
             guest,
             path,
@@ -112,7 +115,8 @@ impl Lowerer<'_> {
             let facts = &mut container.facts;
             facts.has_only_added_tests |=
                 !facts.is_for_antithesis && self.has(ModelRule::AntithesisDetection);
-            (facts.has_tests, facts.is_for_antithesis) = (true, true);
+            facts.has_tests = true;
+            facts.is_for_antithesis = true;
         }
         Some(GuestSource::Image { file: image.file })
     }

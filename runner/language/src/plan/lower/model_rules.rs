@@ -13,17 +13,13 @@ impl Lowerer<'_> {
         rule.applies_to(self.model)
     }
 
-    /// Reports `feature` and returns `None` if the machine model lacks its rule.
-    pub(in crate::plan) fn require(
-        &mut self,
-        rule: ModelRule,
-        feature: &str,
-        span: Span,
-    ) -> Option<()> {
+    /// Reports `feature` and returns `false` if the machine model lacks its rule.
+    pub(in crate::plan) fn require(&mut self, rule: ModelRule, feature: &str, span: Span) -> bool {
         if self.has(rule) {
-            return Some(());
+            return true;
         }
-        let (needed, model) = (rule.since(), self.model);
+        let needed = rule.since();
+        let model = self.model;
         let diag = Diag::error(
             codes::CONFLICTING_KEYS,
             format!("`{feature}` needs machine model {needed}"),
@@ -31,7 +27,7 @@ impl Lowerer<'_> {
         .label(span, format!("not in model {model}"))
         .help(format!("remove `model {model}`"));
         self.push(diag);
-        None
+        false
     }
 
     /// Reports each of `keys` that the block has, if the machine model lacks their rule.

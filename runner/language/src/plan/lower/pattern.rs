@@ -34,7 +34,11 @@ impl Lowerer<'_> {
     /// Parses a pattern: plain text, or a regular expression between slashes.
     pub(super) fn pattern(&mut self, block: &ScenarioBlock, key: &str) -> Option<ConsolePattern> {
         let text = block.spanned_text(key)?;
-        let flagged = expand_flags(text.value).filter(|_| self.has(ModelRule::PatternFlags));
+        let flagged = if self.has(ModelRule::PatternFlags) {
+            expand_flags(text.value)
+        } else {
+            None
+        };
         let (pattern, warning) = match flagged.as_deref().or(between_slashes(text.value)) {
             None if text.value.is_empty() => {
                 self.push(

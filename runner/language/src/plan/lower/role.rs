@@ -82,7 +82,9 @@ impl Lowerer<'_> {
     /// Lowers the `role` of an `after` trigger, and returns it with its label for default fault names.
     pub(super) fn role_signal(&mut self, block: &ScenarioBlock) -> Option<(TriggerSignal, String)> {
         let role = block.spanned_text("role")?;
-        self.require(ModelRule::Tolerances, "role", role.span)?;
+        if !self.require(ModelRule::Tolerances, "role", role.span) {
+            return None;
+        }
         self.reject_keys(
             block,
             &["event", "console", "fault"],
@@ -142,9 +144,10 @@ impl Lowerer<'_> {
     }
 
     /// Reports a live selector that is combined with others, or that stands where the nodes must be fixed.
-    pub(super) fn reject_live_set(&mut self, set: &str, span: Span) -> Option<()> {
+    /// Returns whether it did.
+    pub(super) fn reject_live_set(&mut self, set: &str, span: Span) -> bool {
         if !self.live.sets.contains_key(set) {
-            return Some(());
+            return false;
         }
         let title = format!(
             "`{}` changes during a run, and can't be used here",
@@ -152,7 +155,7 @@ impl Lowerer<'_> {
         );
         let diag = Diag::error(codes::CONFLICTING_KEYS, title).label(span, "needs fixed nodes");
         self.push(diag.help("use it by itself, as a fault's target or a trigger's `on`"));
-        None
+        true
     }
 
     /// Reads the name of another fault, which [`Self::check_fault_references`] looks up later.

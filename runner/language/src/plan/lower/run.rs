@@ -81,9 +81,7 @@ impl Lowerer<'_> {
             ReadySignal::SetupComplete
         };
         let first_setup = match block.text("on") {
-            Some("first-setup") => self
-                .require(ModelRule::Containers, "on", block.span_of("on"))
-                .is_some(),
+            Some("first-setup") => self.require(ModelRule::Containers, "on", block.span_of("on")),
             Some("auto") => self.antithesis_images().next().is_some(),
             _ => false,
         };

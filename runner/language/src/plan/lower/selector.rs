@@ -90,7 +90,9 @@ impl Lowerer<'_> {
             from = self.without_workload_node(from, span)?;
         }
         let pick = pick.unwrap_or(NodePick::All);
-        self.check_pick_size(&from, pick, span)?;
+        if !self.check_pick_size(&from, pick, span) {
+            return None;
+        }
         Some(FaultTarget { from, pick })
     }
 
@@ -113,9 +115,11 @@ impl Lowerer<'_> {
                 .map(|w| Spanned::new(format!("{prefix}{}", w.value), w.span))
                 .collect();
             let (narrowed, _) = self.resolve_selectors(&words, block.span_of(key))?;
-            if from != "all" {
-                self.reject_live_set(&from, span)?;
-                self.reject_live_set(&narrowed, block.span_of(key))?;
+            if from != "all"
+                && (self.reject_live_set(&from, span)
+                    || self.reject_live_set(&narrowed, block.span_of(key)))
+            {
+                return None;
             }
             from = self.intersect(&from, &narrowed);
         }
@@ -156,7 +160,9 @@ impl Lowerer<'_> {
             .into_iter()
             .find(|k| block.has(k))
             .map_or(span, |k| block.span_of(k));
-        self.check_pick_size(&from, pick, span)?;
+        if !self.check_pick_size(&from, pick, span) {
+            return None;
+        }
         Some(FaultTarget { from, pick })
     }
 
@@ -247,16 +253,16 @@ impl Lowerer<'_> {
     }
 
     /// Checks that a set is large enough for `pick`, and reports an error otherwise.
-    fn check_pick_size(&mut self, set: &str, pick: NodePick, span: Span) -> Option<()> {
+    fn check_pick_size(&mut self, set: &str, pick: NodePick, span: Span) -> bool {
         let have = self.members(set).len() as u64;
         let (need, what) = match pick {
-            NodePick::All => return Some(()),
+            NodePick::All => return true,
             NodePick::Any { count } => (count, format!("{count} nodes")),
             NodePick::Minority => (3, "a minority".to_owned()),
             NodePick::Majority => (1, "a majority".to_owned()),
         };
         if have >= need {
-            return Some(());
+            return true;
         }
         if !self.nodes.is_empty() {
             let help = match pick {
@@ -276,7 +282,7 @@ impl Lowerer<'_> {
                 .help(help),
             );
         }
-        None
+        false
     }
 
     /// Resolves selectors to a node set, and to a random pick from it if they ask for one.
@@ -319,8 +325,8 @@ impl Lowerer<'_> {
             return None;
         }
         if let Some(set) = live {
-            if labels.len() > 1 {
-                self.reject_live_set(&set, span)?;
+            if labels.len() > 1 && self.reject_live_set(&set, span) {
+                return None;
             }
             return Some((set, pick));
         }

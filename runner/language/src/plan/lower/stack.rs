@@ -143,7 +143,9 @@ impl Lowerer<'_> {
 
     /// Prepares the nodes of `set` to boot `guest` in place of their first guest.
     pub(in crate::plan) fn upgrade(&mut self, guest: Spanned<&str>, set: &str) -> Option<String> {
-        self.require(ModelRule::Containers, "restart guest=", guest.span)?;
+        if !self.require(ModelRule::Containers, "restart guest=", guest.span) {
+            return None;
+        }
         self.used.insert(("guest", guest.value.to_owned()));
         let Some((new, _)) = self.guests.get(guest.value).cloned() else {
             let known = Vec::from_iter(self.guests.keys().cloned());

@@ -34,7 +34,8 @@ impl Lowerer<'_> {
         networks: &mut [NetworkSpec],
     ) -> Vec<SuiteCommand> {
         self.require_for_keys(ModelRule::LoadsAndChecks, body, &["load", "check"]);
-        let (mut suite, mut names) = (Vec::new(), UniqueNames::default());
+        let mut suite = Vec::new();
+        let mut names = UniqueNames::default();
         for (index, block) in body.blocks("load").chain(body.blocks("check")).enumerate() {
             let [Some(command), Some(like)] = ["command", "in"].map(|key| block.spanned_text(key))
             else {
@@ -130,14 +131,19 @@ impl Lowerer<'_> {
             self.duplicate_name("node or guest", &name, like.span, first);
             return None;
         }
-        self.replace_guests(&mut block, &name, like.span)?;
+        if !self.replace_guests(&mut block, &name, like.span) {
+            return None;
+        }
         let pending = self.pending_texts.len();
         let kernel = nodes.first().map(|node| node.kernel.clone());
         let mut node = self.node(&block, body, kernel.as_ref());
         self.pending_texts.truncate(pending);
         self.add_volumes(&block, &mut node);
-        (node.name, node.runs_suite) = (name.clone(), true);
-        (node.hostname, node.aliases, node.binds) = Default::default();
+        node.name = name.clone();
+        node.runs_suite = true;
+        node.hostname = None;
+        node.aliases.clear();
+        node.binds.clear();
         node.memory_bytes = node.memory_bytes.max(MIN_MEMORY_BYTES);
         let joined = BTreeSet::from_iter(
             std::mem::take(&mut node.nics)
@@ -145,8 +151,11 @@ impl Lowerer<'_> {
                 .map(|nic| nic.network),
         );
         for network in networks.iter_mut().filter(|it| joined.contains(&it.name)) {
-            let nic = network::free_interface(network, nodes)
-                .filter(|_| network.topology == TopologySpec::Mesh);
+            let nic = if network.topology == TopologySpec::Mesh {
+                network::free_interface(network, nodes)
+            } else {
+                None
+            };
             if nic.is_none() {
                 let title = format!(
                     "the command's node can't join the network `{}`",
@@ -164,8 +173,8 @@ impl Lowerer<'_> {
     }
 
     /// Replaces the guests of a node's block with the new guest `name`: an idle copy of the one with its
-    /// files.
-    fn replace_guests(&mut self, node: &mut ScenarioBlock, name: &str, span: Span) -> Option<()> {
+    /// files. Returns whether it did.
+    fn replace_guests(&mut self, node: &mut ScenarioBlock, name: &str, span: Span) -> bool {
         let root = node.blocks("guest").find_map(|used| {
             let (guest, _) = self.guests.get(used.text("name")?)?;
             let is_initrd = matches!(guest.program, GuestSource::Initrd { .. });
@@ -184,15 +193,18 @@ impl Lowerer<'_> {
                         .help("name one with an image, packages or a directory"),
                 );
             }
-            return None;
+            return false;
         };
-        self.used.insert(("guest", used.text("name")?.to_owned()));
+        let Some(original) = used.text("name") else {
+            return false;
+        };
+        self.used.insert(("guest", original.to_owned()));
         self.guests.insert(name.to_owned(), (idle(guest), span));
         used.fields.retain(|field| field.key.name == "env");
         set_text(&mut used, "name", name);
         node.fields.retain(|field| field.key.name != "guest");
         set_block(node, "guest", used);
-        Some(())
+        true
     }
 }
 
@@ -221,18 +233,14 @@ fn idle(mut guest: GuestSpec) -> GuestSpec {
         .map(str::to_owned)
         .into();
     guest.restart = RestartPolicy::Never;
-    (
-        guest.args,
-        guest.ready,
-        guest.needs,
-        guest.tests,
-        guest.collect,
-    ) = Default::default();
-    (
-        guest.covered,
-        guest.container.may_exit,
-        guest.container.init,
-    ) = (false, false, true);
+    guest.args.clear();
+    guest.ready = None;
+    guest.needs.clear();
+    guest.tests = None;
+    guest.collect.clear();
+    guest.covered = false;
+    guest.container.may_exit = false;
+    guest.container.init = true;
     guest.container.post_start.clear();
     guest
 }

@@ -87,9 +87,8 @@ impl Lowerer<'_> {
                 .label(block.span_of("outage"), "no workload can check this");
             self.push(diag.help("write the time that the system may need for a failover"));
         }
-        if let Some(block) = body
-            .block("tolerates")
-            .filter(|_| self.members(SYSTEM_NODES).len() < 3)
+        if let Some(block) = body.block("tolerates")
+            && self.members(SYSTEM_NODES).len() < 3
         {
             self.reject_keys(
                 block,
@@ -119,14 +118,15 @@ impl Lowerer<'_> {
             return Vec::new();
         };
         // The nodes must have both versions in any case, or findings would boot other images.
-        let (sizes, upgrade) = (self.fault_sizes(block, window), self.versions(block));
+        let sizes = self.fault_sizes(block, window);
+        let upgrade = self.versions(block);
 
-        let Some(servers) = self
-            .servers(block.span)
-            .filter(|_| block.bool("standard-faults"))
-        else {
+        let Some(servers) = self.servers(block.span) else {
             return Vec::new();
         };
+        if !block.bool("standard-faults") {
+            return Vec::new();
+        }
         let longest_ns =
             promised_outage_ns(body).map_or(0, |ns| ns.saturating_add(OUTAGE_MARGIN_NS));
         let standard = FaultGenerator {
@@ -239,7 +239,8 @@ impl Lowerer<'_> {
             self.reject_keys(block, &["rollback"], "needs `versions`");
             return None;
         }
-        let (names, span) = (block.texts("versions"), block.span_of("versions"));
+        let names = block.texts("versions");
+        let span = block.span_of("versions");
         let runs_old =
             |node: &usize| self.nodes[*node].guests.first() == names.first().map(|it| &it.value);
         let members = Vec::from_iter((0..self.nodes.len()).filter(runs_old));
@@ -280,13 +281,13 @@ impl Lowerer<'_> {
     }
 
     /// Checks that a `join` can start one of the nodes of `set`.
-    pub(in crate::plan) fn check_spares(&mut self, set: &str, span: Span) -> Option<()> {
+    pub(in crate::plan) fn check_spares(&mut self, set: &str, span: Span) -> bool {
         if self
             .members(set)
             .iter()
             .any(|node| self.nodes[*node].is_spare)
         {
-            return Some(());
+            return true;
         }
         let diag = Diag::error(
             codes::EMPTY_SELECTOR,
@@ -294,6 +295,6 @@ impl Lowerer<'_> {
         )
         .label(span, "starts no node");
         self.push(diag.help("add `spare=#true` to a node"));
-        None
+        false
     }
 }

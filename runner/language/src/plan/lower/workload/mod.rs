@@ -168,7 +168,9 @@ impl Lowerer<'_> {
         body: &ScenarioBlock,
         block: &'a ScenarioBlock,
     ) -> Option<PendingWorkload<'a>> {
-        self.require(ModelRule::Workloads, "workload", block.span)?;
+        if !self.require(ModelRule::Workloads, "workload", block.span) {
+            return None;
+        }
         let client = self.workload_client(block)?;
         let generator = self.workload_generator(block, client)?;
         let is_sql = matches!(client, WorkloadClient::Postgres | WorkloadClient::Mysql);
@@ -182,7 +184,11 @@ impl Lowerer<'_> {
             servers: Vec::new(),
             options: BTreeMap::new(),
             requests: BTreeMap::new(),
-            isolation: choice(block, "isolation").filter(|_| is_sql),
+            isolation: if is_sql {
+                choice(block, "isolation")
+            } else {
+                None
+            },
             concurrency: block.unsigned("concurrency")?,
             timeout_ns: block.amount("timeout")?,
             keys: block
@@ -239,8 +245,10 @@ impl Lowerer<'_> {
         }
         if CLIENTS.contains(&name) {
             let client = variant(name);
-            if client == WorkloadClient::Kafka {
-                self.require(ModelRule::KafkaAndTls, name, block.span_of("client"))?;
+            if client == WorkloadClient::Kafka
+                && !self.require(ModelRule::KafkaAndTls, name, block.span_of("client"))
+            {
+                return None;
             }
             return Some(client);
         }
@@ -384,8 +392,11 @@ impl Lowerer<'_> {
             defaults.min_lease_ns = (spec.generator == Lock).then_some(MIN_LEASE_NS);
         }
         self.note_optional(block, &format!("workload {}", spec.name));
-        let accounts = spec.keys.filter(|_| spec.generator == Bank);
-        defaults.total = accounts.map(|accounts| (accounts * spec.balance).cast_signed());
+        if spec.generator == Bank {
+            defaults.total = spec
+                .keys
+                .map(|accounts| (accounts * spec.balance).cast_signed());
+        }
         let history = self.history_check(block, spec.name.clone(), defaults);
         let recovery = |goal| {
             Some(PropertyCheck::Recovery {
@@ -415,7 +426,11 @@ impl Lowerer<'_> {
             ),
             (
                 "consistent",
-                recovery(RecoveryGoal::ServersConsistent).filter(|_| spec.checks_servers),
+                if spec.checks_servers {
+                    recovery(RecoveryGoal::ServersConsistent)
+                } else {
+                    None
+                },
             ),
         ];
         let property = |(kind, check): (&str, Option<_>)| {

@@ -104,9 +104,12 @@ impl Lowerer<'_> {
         nodes: &mut [NodeSpec],
         is_alone: bool,
     ) -> Option<PropertySpec> {
-        let (name, kind) = (block.name.as_ref()?.value.clone(), generator(block));
+        let name = block.name.as_ref()?.value.clone();
+        let kind = generator(block);
         let is_finite = kind == COMMANDS || block.has("operations");
-        self.check_store_keys(block, kind)?;
+        if !self.check_store_keys(block, kind) {
+            return None;
+        }
         let on = self.nodes_of(block, "on")?;
         let &[index] = self.members(&on) else {
             let help = "name it with `on`, or write one workload for each node";
@@ -124,7 +127,11 @@ impl Lowerer<'_> {
         let guest_name = format!("store-{name}");
         let (mut guest, mut adapter) = adapter_guest(block, &guest_name);
         adapter.extend(block.texts("command").into_iter().map(|word| word.value));
-        let timeout_ns = block.amount("timeout").filter(|_| block.has("timeout"));
+        let timeout_ns = if block.has("timeout") {
+            block.amount("timeout")
+        } else {
+            None
+        };
         let mut settings = json!({
             "name": name,
             "directory": directory,
@@ -169,8 +176,11 @@ impl Lowerer<'_> {
         None
     }
 
-    fn check_store_keys(&mut self, block: &ScenarioBlock, kind: &str) -> Option<()> {
-        self.require(ModelRule::CrashTests, kind, block.span)?;
+    /// Returns whether the workload can be lowered.
+    fn check_store_keys(&mut self, block: &ScenarioBlock, kind: &str) -> bool {
+        if !self.require(ModelRule::CrashTests, kind, block.span) {
+            return false;
+        }
         let foreign: &[&str] = match kind {
             KEY_VALUE => &["setup", "run", "check"],
             _ => &["client", "command", "operations", "concurrency"],
@@ -201,14 +211,14 @@ impl Lowerer<'_> {
                 "`run` and `check`",
                 "e.g. `run=\"/bin/save\" check=\"/bin/verify\"`",
             ),
-            _ => return Some(()),
+            _ => return true,
         };
         let diag = Diag::error(
             codes::MISSING_KEY,
             format!("the workload `{kind}` needs {needed}"),
         );
         self.push(diag.label(block.span, "incomplete").help(help));
-        None
+        false
     }
 
     /// A store outside the mounted disks would lose everything at each restart.
