@@ -39,7 +39,9 @@ fn commit(root: &Path) -> String {
         String::from_utf8(output.stdout).ok()
     };
     let checked_out = || {
-        root.join(".git").exists().then_some(())?;
+        if !root.join(".git").exists() {
+            return None;
+        }
         let head = git(&["rev-parse", "--short=12", "HEAD"])?;
         let changes = git(&["--no-optional-locks", "status", "--porcelain", "-uno"])?;
         let mark = if changes.is_empty() { "" } else { "-changed" };
