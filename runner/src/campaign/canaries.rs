@@ -93,12 +93,12 @@ struct SideRunner<'a> {
 impl<'a> SideRunner<'a> {
     fn new(sweep: &'a Sweep<'a>, build: TestedBuild<'a>) -> Self {
         let mut base = build.plan.clone();
-        (
-            base.faults.schedule,
-            base.faults.random,
-            base.faults.variations,
-        ) = Default::default();
-        (base.run.forks, base.run.decisions, base.run.redraws) = Default::default();
+        base.faults.schedule.clear();
+        base.faults.random.clear();
+        base.faults.variations = None;
+        base.run.forks.clear();
+        base.run.decisions.clear();
+        base.run.redraws.clear();
         base.run.stop_on_failure = false;
         Self {
             sweep,
@@ -221,18 +221,19 @@ pub(super) fn run(
         &report.exercised.clients,
         &mut report.notes,
     );
-    let before = recorded
-        .filter(|build| {
-            !build.plan.ends_with_workload() || build.plan.has(ModelRule::StoreCanaries)
-        })
-        .filter(|_| !results.iter().all(CanaryResult::is_caught))
-        .map(|build| {
-            SideRunner::new(sweep, build).try_canaries(
+    let recorded = recorded.filter(|build| {
+        !build.plan.ends_with_workload() || build.plan.has(ModelRule::StoreCanaries)
+    });
+    let before = match recorded {
+        Some(build) if !results.iter().all(CanaryResult::is_caught) => {
+            Some(SideRunner::new(sweep, build).try_canaries(
                 scope,
                 &report.exercised.clients,
                 &mut report.notes,
-            )
-        });
+            ))
+        }
+        _ => None,
+    };
     if sweep.campaign.is_cancelled() {
         return mark_interrupted(report, "some canaries");
     }

@@ -102,7 +102,11 @@ impl CommandPart {
         let plans = Vec::from_iter(scenarios.iter().map(|scenario| scenario.plan().hash()));
         let command = SavedCommand {
             id: blake3::hash(plans.concat().as_bytes()).to_hex().to_string(),
-            dirs: dirs.iter().filter(|_| dirs.len() > 1).map(name).collect(),
+            dirs: if dirs.len() > 1 {
+                dirs.iter().map(name).collect()
+            } else {
+                Vec::new()
+            },
 
             seed: match options.seeds {
                 SeedChoice::One(seed) => Some(seed),

@@ -41,10 +41,8 @@ impl Sweep<'_> {
                 duration_ns,
                 ..Reproducer::default()
             };
-            let (name, header) = (
-                format!("{}-{DIRECTORY}", plan.name),
-                "The tests must pass here first.",
-            );
+            let name = format!("{}-{DIRECTORY}", plan.name);
+            let header = "The tests must pass here first.";
             scenario_text(
                 &name,
                 header,
@@ -90,7 +88,8 @@ impl Sweep<'_> {
                 report
                     .findings
                     .retain(|finding| finding.property != property.name);
-                (property.verdict, is_broken) = (Verdict::Inconclusive, true);
+                property.verdict = Verdict::Inconclusive;
+                is_broken = true;
             }
         }
         if is_broken && report.findings.is_empty() {

@@ -94,17 +94,19 @@ impl CrashReplayer<'_> {
 
     /// Explains a finding of the run that `session` has replayed. Nothing is added if a replay fails.
     pub fn explain(&self, session: &mut DebugSession<'_>, finding: &mut Finding) -> Option<()> {
-        self.can_explain(finding).then_some(())?;
+        if !self.can_explain(finding) {
+            return None;
+        }
         let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
         let failure = Vec::from_iter([&*finding.summary].into_iter().chain(evidence)).join("\n");
         let mut crash = session
             .explain_crash(&failure)
             .inspect_err(|error| tracing::warn!(%error, "no explanation"))
             .ok()??;
-        let advice = crash.story.missing_syncs().into_iter().find(|it| {
-            self.is_cured_by_sync(&crash, it, finding, session.outcome())
-                .is_some()
-        });
+        let advice =
+            crash.story.missing_syncs().into_iter().find(|it| {
+                self.is_cured_by_sync(&crash, it, finding, session.outcome()) == Some(true)
+            });
         crash.story.culprits = advice.as_ref().map(|it| it.culprits.clone());
         let mut cause = crash.story.explanation();
         if let Some(advice) = advice {
@@ -119,13 +121,14 @@ impl CrashReplayer<'_> {
     }
 
     /// Whether the same faults cause the failure without the syncs of the `advice`, and none with them.
+    /// Returns `None` if the faults could not be repeated.
     fn is_cured_by_sync(
         &self,
         crash: &ExplainedCrash,
         advice: &SyncAdvice,
         finding: &Finding,
         original: &RunOutcome,
-    ) -> Option<()> {
+    ) -> Option<bool> {
         let ((at_ns, thread), mut trigger) = crash.trigger_after(advice.after)?;
         let mut plan = self.plan.clone();
         let node = plan.nodes[crash.node].name.clone();
@@ -152,9 +155,11 @@ impl CrashReplayer<'_> {
         let passes = results
             .iter()
             .any(|it| it.name == finding.property && it.verdict == Verdict::Pass);
-        (passes && probe.get().has_synced() && !results.iter().any(CheckResult::is_violated))
-            .then_some(())?;
-        CheckResult::violated(&run(None)?, &finding.property).map(drop)
+        if !passes || !probe.get().has_synced() || results.iter().any(CheckResult::is_violated) {
+            return Some(false);
+        }
+        let without_syncs = run(None)?;
+        Some(CheckResult::violated(&without_syncs, &finding.property).is_some())
     }
 }
 
@@ -171,25 +176,29 @@ impl Sweep<'_> {
     }
 
     /// Explains the first finding of this sweep's only run.
-    pub(super) fn explain_crash(&self, report: &mut RunReport) -> Option<()> {
+    pub(super) fn explain_crash(&self, report: &mut RunReport) {
         let replayer = self.replayer();
-        let finding = report.findings.first_mut()?;
+        let Some(finding) = report.findings.first_mut() else {
+            return;
+        };
         // A replay of a stack costs as much as its whole search. `triage` has the explanation.
         if replayer.plan.is_tested_stack() {
-            return None;
+            return;
         }
         // A crash test's explanation has its own source lines.
         let names_callers = replayer.plan.faults.exhaustive.is_empty()
             && finding.faults.steps.iter().any(|step| step.call.is_some());
         if !names_callers && !replayer.can_explain(finding) {
-            return None;
+            return;
         }
-        let mut session = replayer.session()?;
+        let Some(mut session) = replayer.session() else {
+            return;
+        };
         if names_callers {
             let is_own = |file: &str| self.selected.source_text(file).is_some();
             name_callers(&mut session, &mut finding.faults.steps, is_own);
         }
-        replayer.explain(&mut session, finding)
+        replayer.explain(&mut session, finding);
     }
 
     /// Examines the run without faults, and a timeline of each further route. The outer `None` means that a
@@ -210,7 +219,8 @@ impl Sweep<'_> {
             }
             tracing::debug!(route, "looking for untraced changes");
             let mut plan = self.selected.plan().clone();
-            (plan.run.forks, plan.run.redraws) = (witness.forks.clone(), witness.redraws.clone());
+            plan.run.forks = witness.forks.clone();
+            plan.run.redraws = witness.redraws.clone();
             let replayer = CrashReplayer {
                 plan: &plan,
                 tape: crate::run::tape(&plan, self.seeds[0]),
@@ -255,7 +265,7 @@ impl Sweep<'_> {
     }
 
     /// Adds notes about what ext4 forgives, if this is a crash test on its defaults.
-    pub(super) fn warn_of_unsynced_names(&self, report: &mut RunReport) -> Option<()> {
+    pub(super) fn warn_of_unsynced_names(&self, report: &mut RunReport) {
         let plan = self.selected.plan();
         let mut disks = plan
             .nodes
@@ -264,10 +274,14 @@ impl Sweep<'_> {
             .filter(|disk| disk.mount.is_some());
         let is_ext4 =
             disks.any(|disk| disk.filesystem() == Filesystem::Ext4 && disk.options.is_empty());
-        let replayer = (is_ext4 && !plan.faults.exhaustive.is_empty()).then(|| self.replayer())?;
-        report
-            .notes
-            .extend(replayer.session()?.durability_warnings().ok()?);
-        Some(())
+        if !is_ext4 || plan.faults.exhaustive.is_empty() {
+            return;
+        }
+        let replayer = self.replayer();
+        if let Some(mut session) = replayer.session()
+            && let Ok(warnings) = session.durability_warnings()
+        {
+            report.notes.extend(warnings);
+        }
     }
 }

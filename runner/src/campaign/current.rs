@@ -63,7 +63,8 @@ impl Campaign {
         };
         recording.folder = enclosing_project(path, &recording).unwrap_or(recording.folder);
         let missing = |file: &Path| {
-            let (name, file) = (recording.plan.name.clone(), file.display().to_string());
+            let name = recording.plan.name.clone();
+            let file = file.display().to_string();
             CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
         };
         let out = recording::beside(path, "current");
@@ -202,10 +203,8 @@ impl Campaign {
                 help,
             ));
         }
-        let (test, text) = (
-            CrashTest::read(file)?,
-            std::fs::read_to_string(file).unwrap_or_default(),
-        );
+        let test = CrashTest::read(file)?;
+        let text = std::fs::read_to_string(file).unwrap_or_default();
         if !CrashTest::owns(file) && recording.texts.values().all(|recorded| *recorded != text) {
             let help = "repeat the `chaosrun crash-test` command instead";
             return Err(usage(

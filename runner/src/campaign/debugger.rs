@@ -50,12 +50,11 @@ pub(super) fn replay_failed(source: RunError) -> CampaignError {
 impl Campaign {
     /// The programs with which a native script is tried, if the command writes one for this plan.
     pub(super) fn trial_tools_for(&self, plan: &Plan) -> Option<TrialTools> {
+        if !self.options().tries_scripts {
+            return None;
+        }
         let is_store = |node: &&NodeSpec| node.disks.iter().any(|disk| disk.name == DRIVER_DISK);
-        let node = plan
-            .nodes
-            .iter()
-            .find(is_store)
-            .filter(|_| self.options().tries_scripts)?;
+        let node = plan.nodes.iter().find(is_store)?;
         let tools = self
             .store()
             .map_err(Into::into)
@@ -126,7 +125,8 @@ impl OpenRecording {
     /// # Errors
     /// Fails if the run cannot execute or its state hashes differ from the recorded ones.
     pub fn debug(&self, style: TerminalStyle) -> Result<DebugSession<'_>, CampaignError> {
-        let (campaign, recording) = (&self.campaign, &self.recording);
+        let campaign = &self.campaign;
+        let recording = &self.recording;
 
         campaign.note(&format!("replaying {}", run_label(recording)));
         let setup = self.run_setup(&recording.plan, &recording.tape)?;

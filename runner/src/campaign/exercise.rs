@@ -157,12 +157,11 @@ impl<'a> ExerciseAudit<'a> {
     }
 
     fn add(&mut self, weight: ShortfallWeight, block: &str, text: String) {
-        let location = match block
-            .strip_prefix("workload ")
-            .filter(|_| !self.origins.faults.contains_key(block))
-        {
-            Some(name) => self.origins.properties.get(&format!("history: {name}")),
-            None => self.origins.faults.get(block),
+        let location = match block.strip_prefix("workload ") {
+            Some(name) if !self.origins.faults.contains_key(block) => {
+                self.origins.properties.get(&format!("history: {name}"))
+            }
+            _ => self.origins.faults.get(block),
         };
         self.found.push(Shortfall {
             weight,
@@ -237,11 +236,10 @@ impl<'a> ExerciseAudit<'a> {
     }
 
     fn generator(&mut self, generator: &FaultGenerator) {
-        let (account, name) = (self.account, generator.name.as_str());
-        let (counts, draws) = (
-            account.faults_of([name].into_iter()),
-            account.fired.get(name).copied().unwrap_or(0),
-        );
+        let account = self.account;
+        let name = generator.name.as_str();
+        let counts = account.faults_of([name].into_iter());
+        let draws = account.fired.get(name).copied().unwrap_or(0);
         if generator
             .kinds
             .iter()
@@ -319,7 +317,8 @@ impl<'a> ExerciseAudit<'a> {
     }
 
     fn workload(&mut self, workload: &WorkloadSpec) {
-        let (account, block) = (self.account, format!("workload {}", workload.name));
+        let account = self.account;
+        let block = format!("workload {}", workload.name);
         let mut problems = Vec::new();
         for (name, counts) in account.operations.get(&workload.name).into_iter().flatten() {
             let [invoked, ok] =
@@ -364,7 +363,8 @@ impl<'a> ExerciseAudit<'a> {
         let is_stalled = unknown > workload.concurrency.saturating_mul(account.timelines)
             && unknown > invoked / INVOCATIONS_PER_SUCCESS;
         if is_stalled && account.faults.is_empty() {
-            let (unknown, invoked) = (thousands(unknown), thousands(invoked));
+            let unknown = thousands(unknown);
+            let invoked = thousands(invoked);
             let text = format!(
                 "without any fault, {unknown} of {invoked} operations timed out or had an error"
             );
@@ -374,10 +374,8 @@ impl<'a> ExerciseAudit<'a> {
 
     /// The histories that clients recorded, and that nothing checks.
     fn histories(&mut self) {
-        let (checks, account) = (
-            self.plan.properties.iter().map(|it| &it.check),
-            self.account,
-        );
+        let checks = self.plan.properties.iter().map(|it| &it.check);
+        let account = self.account;
         for name in account
             .operations
             .keys()
@@ -399,7 +397,8 @@ impl<'a> ExerciseAudit<'a> {
 
     /// What passing properties let go, and I/O that faults at system calls cannot reach.
     fn remarks(&mut self) {
-        let (plan, account) = (self.plan, self.account);
+        let plan = self.plan;
+        let account = self.account;
         for (property, excuses) in &account.excuses {
             for (what, count) in excuses {
                 let text = format!("`{property}` excused {what}: {}", thousands(*count));
@@ -428,10 +427,8 @@ impl<'a> ExerciseAudit<'a> {
             let text = format!("faults at system calls cannot reach the I/O of {programs}");
             self.add(ShortfallWeight::Remark, "", text);
         }
-        if let Some(file) = account
-            .files_in_memory
-            .first()
-            .filter(|_| plan.faults.exhaustive.is_empty())
+        if let Some(file) = account.files_in_memory.first()
+            && plan.faults.exhaustive.is_empty()
         {
             let text = format!(
                 "`{}` is on no disk, so a reboot clears it",
@@ -492,7 +489,8 @@ pub(super) fn client_gaps(
     scenario: &SelectedScenario,
     account: &ExerciseAccount,
 ) -> Vec<PropertyResult> {
-    let (plan, origins) = (scenario.plan(), &scenario.compiled.origins);
+    let plan = scenario.plan();
+    let origins = &scenario.compiled.origins;
     let mut audit = ExerciseAudit {
         plan,
         origins,
@@ -543,7 +541,8 @@ fn unproven_regression(plan: &Plan, reports: &[RunReport]) -> Option<PropertyRes
         let own = report.properties.iter().find(|it| it.name == *property);
         has_tested(plan, &report.exercised, own.map(|it| it.verdict))
     });
-    let (tested, all) = (tested.count(), reports.len());
+    let tested = tested.count();
+    let all = reports.len();
     let after_writes = reports
         .iter()
         .filter(|it| it.exercised.faults_after_writes > 0)
@@ -592,7 +591,8 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
         && search.is_none_or(|search| search.tally.exercised.timelines >= search.branches);
     let short_search = search.and_then(describe_short_search);
     let search = search.map(|search| &search.tally.exercised);
-    let (plan, origins) = (scope.scenario.plan(), &scope.scenario.compiled.origins);
+    let plan = scope.scenario.plan();
+    let origins = &scope.scenario.compiled.origins;
     let mut total = search.cloned().unwrap_or_default();
     for report in reports.iter_mut() {
         let own = ExerciseAudit::shortfalls(plan, origins, &report.exercised).into_iter();
@@ -610,10 +610,14 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
     let (gaps, remarks): (Vec<_>, Vec<_>) =
         shortfalls.partition(|it| is_decisive && it.weight.is_decisive());
     let mut gaps = Vec::from_iter(gaps.iter().map(Shortfall::property));
-    gaps.extend(unproven_regression(plan, reports).filter(|_| is_decisive));
-    for report in reports.iter_mut().filter(|_| !gaps.is_empty()) {
-        report.properties.extend(gaps.iter().cloned());
-        *report = report.clone().finish();
+    if is_decisive {
+        gaps.extend(unproven_regression(plan, reports));
+    }
+    if !gaps.is_empty() {
+        for report in reports.iter_mut() {
+            report.properties.extend(gaps.iter().cloned());
+            *report = report.clone().finish();
+        }
     }
     let Some(first) = reports.first_mut() else {
         return;
@@ -633,9 +637,8 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
         first.notes.extend(short_search);
     }
     first.exercised.merge(&search.cloned().unwrap_or_default());
-    if let Some(seed) = scope
-        .first_seed
-        .filter(|_| search.is_some() || plan.ready.seed.is_some())
+    if let Some(seed) = scope.first_seed
+        && (search.is_some() || plan.ready.seed.is_some())
     {
         let injector = FaultInjector::new(plan, &crate::run::tape(plan, seed));
         first.notes.extend(injector.lost_generators().iter().map(|name| {

@@ -134,7 +134,8 @@ impl FindingCandidate<'_> {
                 .classify(ErrorClass::Host)?;
             (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
             if !keep.lock.is_empty() {
-                let (path, text) = (ScenarioLock::path_for(file), keep.lock.to_string());
+                let path = ScenarioLock::path_for(file);
+                let text = keep.lock.to_string();
                 writing(&path, || ExportKind::Report.write(&path, text.as_bytes()))
                     .classify(ErrorClass::Host)?;
                 self.sweep.campaign.note(&format!(
@@ -149,7 +150,7 @@ impl FindingCandidate<'_> {
             Some(minimized) => !minimized.complete && claims_minimality(text),
             None => true,
         });
-        let minimized = minimized.filter(|_| earlier.is_none());
+        let minimized = if earlier.is_some() { None } else { minimized };
         let (text, seed) =
             earlier.unwrap_or_else(|| (self.text(&dir, reproducer, minimized), reproducer.seed));
         let out_dir = dirs
@@ -258,7 +259,8 @@ impl FindingCandidate<'_> {
         paths: (&Path, &Path),
         minimized: Option<&Minimized>,
     ) -> Result<String, CampaignError> {
-        let (sweep, (plan, name, header)) = (self.sweep, self.heading(minimized));
+        let sweep = self.sweep;
+        let (plan, name, header) = self.heading(minimized);
         let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
         let mut reproducer =
             minimized.map_or_else(|| self.unminimized(), |it| it.difference.clone());
@@ -356,7 +358,11 @@ impl FindingCandidate<'_> {
             // Other properties that fail in this run are taken to have the same cause.
             let seen = finding.observed().faults;
             finding.signature.faults = &cause.faults & &seen;
-            finding.signature.site = cause.site.clone().filter(|_| cause.faults.is_subset(&seen));
+            finding.signature.site = if cause.faults.is_subset(&seen) {
+                cause.site.clone()
+            } else {
+                None
+            };
         }
         let mut findings = report.findings.iter_mut();
         if let Some(finding) = findings.find(|finding| finding.property == self.property) {

@@ -205,16 +205,15 @@ impl FixCheck<'_> {
             .subdirectory(DIRECTORY)
             .classify(ErrorClass::Host)?;
         let test = self.regression_test(sweep.selected.plan(), property);
-        let (name, header) = (
-            format!("{}-variations", test.plan.name),
-            "Each seed varies the recorded faults.",
-        );
+        let name = format!("{}-variations", test.plan.name);
+        let header = "Each seed varies the recorded faults.";
         let text = |count| test.text(&name, header, (&sweep.selected.file, dir.path()), count);
         let Some(new) = compile_derived(sweep.selected, dir.path(), &text(0)) else {
             return unproven("the recorded faults do not fit the current scenario");
         };
         let mut old = self.recording.plan.clone();
-        (old.faults, old.run) = (new.plan.faults.clone(), new.plan.run.clone());
+        old.faults = new.plan.faults.clone();
+        old.run = new.plan.run.clone();
         old.node_sets.extend(new.plan.node_sets.clone());
         let old = TestedBuild {
             plan: &old,

@@ -146,7 +146,8 @@ fn execute<R: PortableRequest + 'static>(
     plan: &Plan,
     stop: StopCheck<'_>,
 ) -> FuzzResult<R::Output> {
-    let (mut request, temporary) = (R::decode(bytes, plan)?, tempfile::tempdir()?);
+    let mut request = R::decode(bytes, plan)?;
+    let temporary = tempfile::tempdir()?;
     if let Some(dir) = request.output_dir() {
         temporary.path().clone_into(dir);
     }

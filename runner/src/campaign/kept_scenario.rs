@@ -65,7 +65,9 @@ fn inline(
     dir: &Path,
     (path, source): (&Path, &str),
 ) -> Option<(String, PathBuf)> {
-    (source.contains(FINDING_HINT) || source.contains(OPTIONS_HEADER)).then_some(())?;
+    if !source.contains(FINDING_HINT) && !source.contains(OPTIONS_HEADER) {
+        return None;
+    }
     // `relocate` refuses texts that are too deep for the library's parser.
     relocate(source, name, path, dir)?;
     let mut document = KdlDocument::parse(text).ok()?;

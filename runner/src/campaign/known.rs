@@ -109,7 +109,8 @@ impl KnownFindings<'_> {
             if self.suppression(failure).is_some() {
                 let mut whole = failure.clone();
                 whole.refocus(|_| true);
-                let (property, observed) = (&whole.property, whole.observed());
+                let property = &whole.property;
+                let observed = whole.observed();
                 failure.refocus(|symptom| {
                     let later = FailureSignature {
                         symptom: symptom.to_owned(),

@@ -195,7 +195,8 @@ impl<'a> KnownFindings<'a> {
         reports: &[RunReport],
     ) -> Result<Vec<Result<String, String>>, CampaignError> {
         // Read again, so that a suppression that was added during the campaign is kept.
-        let (mut stored, today) = (self.read()?, clock::utc_date());
+        let mut stored = self.read()?;
+        let today = clock::utc_date();
         for (id, finding) in &mut stored {
             finding.signature = self.earlier.get(id).unwrap_or(finding).signature.clone();
         }
@@ -203,7 +204,8 @@ impl<'a> KnownFindings<'a> {
         // A stored reproducer is usually minimized, so it is only replaced once it has stopped failing.
         for report in self.failing.iter().chain(reports) {
             for failure in violations(report) {
-                let (property, observed) = (&failure.property, failure.observed());
+                let property = &failure.property;
+                let observed = failure.observed();
                 // New findings with different signatures stay apart, even if one explains the other.
                 let earlier = self
                     .explaining(property, Some(&observed))
@@ -220,7 +222,8 @@ impl<'a> KnownFindings<'a> {
                 } else {
                     FindingStatus::New
                 };
-                (finding.summary, finding.last_seen) = (failure.summary.clone(), today.clone());
+                finding.summary = failure.summary.clone();
+                finding.last_seen = today.clone();
                 self.store.write_reproducer(&finding.id, |dir| {
                     reproducer(sweep, report, &finding, dir)
                 })?;
@@ -271,7 +274,8 @@ impl Sweep<'_> {
         }
         let mut selected = self.selected.clone();
         selected.compiled.plan.run.stop_on_failure = false;
-        let (seeds, other_runs) = (self.seeds.clone(), self.other_runs.clone());
+        let seeds = self.seeds.clone();
+        let other_runs = self.other_runs.clone();
         Sweep {
             selected: &selected,
             seeds,
@@ -299,11 +303,9 @@ fn reproducer(
     finding: &StoredFinding,
     dir: &Path,
 ) -> io::Result<String> {
-    let (plan, original, name) = (
-        sweep.selected.plan(),
-        &sweep.selected.file,
-        name(sweep, finding),
-    );
+    let plan = sweep.selected.plan();
+    let original = &sweep.selected.file;
+    let name = name(sweep, finding);
     if is_derived(sweep, report) {
         let text = relocate(
             &fs::read_to_string(&report.run.scenario_file)?,

@@ -110,7 +110,8 @@ impl Campaign {
             no_build,
             ignores_lock: false,
         };
-        let (mut all, mut errors) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut errors = None;
         for checked in check_files(&files::find(paths, no_build)?, options) {
             if checked.count(DiagSeverity::Error) > 0 {
                 let format = DiagFormat::Graphical {
@@ -164,7 +165,8 @@ impl Campaign {
         scenario: &SelectedScenario,
         choice: &SeedChoice,
     ) -> Result<Vec<u64>, CampaignError> {
-        let (plan, (index, count)) = (scenario.plan(), scenario.combination);
+        let plan = scenario.plan();
+        let (index, count) = scenario.combination;
         let seeds = match *choice {
             SeedChoice::Scenario => SeedRange::between(plan.run.seed_first, plan.run.seed_last),
             SeedChoice::One(seed) => SeedRange::one(seed),

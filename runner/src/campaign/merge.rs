@@ -22,7 +22,8 @@ impl Campaign {
         options: &RunOptions,
     ) -> Result<RunResults, CampaignError> {
         let sets = self.find_shards(dirs)?;
-        let (mut scenarios, mut folders) = (Vec::new(), Vec::new());
+        let mut scenarios = Vec::new();
+        let mut folders = Vec::new();
         for set in &sets {
             let path = set.start_file();
             let start = snapshot::read(&path)?;

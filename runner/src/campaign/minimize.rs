@@ -186,7 +186,8 @@ impl Campaign {
         if leftover.is_file() {
             writing(&leftover, || std::fs::remove_file(&leftover)).classify(ErrorClass::Host)?;
         }
-        let (store, mut lock) = (self.store()?, ScenarioLock::default());
+        let store = self.store()?;
+        let mut lock = ScenarioLock::default();
         for (subject, artifact) in LockSubject::all_of(&recording.plan) {
             let recorded = recording.pinned_packages(subject, artifact);
             match lock_as_run(&store, (subject, artifact), recorded) {
@@ -271,7 +272,9 @@ fn minimize_all(
         {
             continue;
         }
-        if let Some(keep) = keep.filter(|_| !reports.is_empty()) {
+        if let Some(keep) = keep
+            && !reports.is_empty()
+        {
             sweep.campaign.note(&format!(
                 "{} does not test `{}`, which fails for another reason; keep that from its own finding",
                 keep.file.display(), short_line(property)));
@@ -289,7 +292,7 @@ fn minimize_all(
             provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),
             timelines: 1,
             from_search: false,
-            keep: keep.filter(|_| reports.is_empty()),
+            keep: if reports.is_empty() { keep } else { None },
         };
         let minimized = minimize_finding(&finding, dirs)?;
         reports.push(finding.report(dirs, minimized.as_ref())?);

@@ -103,7 +103,8 @@ impl OutputDir {
         let mut taken = BTreeSet::new();
         let unique = |plan: &&Plan| {
             let dir = Self::path_for(out, plan, plans.len() > 1);
-            let (mut unique, mut number) = (dir.clone(), 1);
+            let mut unique = dir.clone();
+            let mut number = 1;
             while !taken.insert(unique.clone()) {
                 number += 1;
                 let mut name = dir.file_name().unwrap_or_default().to_owned();

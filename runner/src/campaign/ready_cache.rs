@@ -93,7 +93,8 @@ impl ReadyCache for DiskReadyCache {
 
     fn keep(&self, name: &str, run: StoredRun) {
         let key = name.to_owned();
-        let (files, name) = (Arc::clone(&self.files), name.to_owned());
+        let files = Arc::clone(&self.files);
+        let name = name.to_owned();
         let campaign = self.campaign.clone();
         let write = move || {
             let named = run.to_bytes().map(|run| [name.as_bytes(), &run].concat());

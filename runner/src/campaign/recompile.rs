@@ -186,7 +186,8 @@ fn write_copy(texts: &BTreeMap<String, String>, dir: &Path, root: &Path) -> io::
 /// the path enters and leaves again with `..`; they must exist, because `include` paths pass
 /// through them.
 fn confine(path: &Path) -> (PathBuf, Vec<PathBuf>) {
-    let (mut inside, mut detours) = (PathBuf::new(), Vec::new());
+    let mut inside = PathBuf::new();
+    let mut detours = Vec::new();
     for component in path.components() {
         match component {
             Component::Normal(name) => inside.push(name),
@@ -207,10 +208,8 @@ mod tests {
     #[test]
     fn a_derived_scenario_includes_the_text_that_was_loaded() {
         let dir = tempfile::tempdir().unwrap();
-        let (base, first) = (
-            dir.path().join("base.kdl"),
-            r#"scenario "a" schema=1 { description "first"; }"#,
-        );
+        let base = dir.path().join("base.kdl");
+        let first = r#"scenario "a" schema=1 { description "first"; }"#;
         fs::write(&base, first).unwrap();
         let earlier = load(&base).sources;
         fs::write(&base, "half edited {").unwrap();

@@ -138,7 +138,8 @@ impl Campaign {
         edited: Option<&Path>,
     ) -> Result<OpenRecording, CampaignError> {
         tracing::debug!(?path, "opening recording");
-        let (mut busybox, mut trial_tools) = (None, None);
+        let mut busybox = None;
+        let mut trial_tools = None;
         let mut prepare = |plan: &Plan| -> Result<_, CampaignError> {
             busybox = self.busybox_for(plan);
             trial_tools = self.trial_tools_for(plan);
@@ -205,7 +206,8 @@ impl Campaign {
             .flatten()
             .expect("a batch always starts its first run");
         outcome.map_err(|source| {
-            let (class, scenario) = (ErrorClass::of_task(&source), task.plan.name.clone());
+            let class = ErrorClass::of_task(&source);
+            let scenario = task.plan.name.clone();
             CampaignError::new(class, ReproduceError::Failed { scenario, source })
         })
     }
@@ -452,7 +454,8 @@ pub(super) fn check_prefix(
 
 /// The error for a replay that diverges from its recording at `time_ns`.
 fn diverged(recording: &Recording, time_ns: u64) -> CampaignError {
-    let (version, model) = (short_line(&recording.recorded_by()), recording.plan.model);
+    let version = short_line(&recording.recorded_by());
+    let model = recording.plan.model;
     match recording.model_may_differ() {
         true => CampaignError::new(
             ErrorClass::Host,

@@ -306,7 +306,8 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
     let replay = match &context.replay {
         Ok(replay) => replay,
         Err(reason) => {
-            let (name, reason) = (kind.name().to_owned(), reason.clone());
+            let name = kind.name().to_owned();
+            let reason = reason.clone();
             report.skipped.push(SkippedProperty { name, kind, reason });
             return;
         }

@@ -119,7 +119,9 @@ impl Campaign {
             return self.run_from(&[scenario], &options, StartPoint::Resume(&[part]));
         };
         let command = first.command.clone();
-        let (mut scenarios, mut parts, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut scenarios = Vec::new();
+        let mut parts = Vec::new();
+        let mut gaps = Vec::new();
         for (dir, saved) in first.with_siblings(&first_dir) {
             match saved.map(|saved| self.load_part(&dir, Some(saved), limits)) {
                 None => gaps.push(format!(
@@ -321,7 +323,9 @@ fn unusable(dir: &Path, source: CheckpointError) -> CampaignError {
 /// Keeps the results from passing if a part of the command could not be done.
 fn with_gaps(results: RunResults, gaps: &[String]) -> RunResults {
     let mut reports = results.document.reports;
-    if let Some(last) = reports.last_mut().filter(|_| !gaps.is_empty()) {
+    if let Some(last) = reports.last_mut()
+        && !gaps.is_empty()
+    {
         last.errors.push(ToolError {
             cause: ErrorCause::Interrupted,
             code: "chaosrun::run::interrupted".to_owned(),
@@ -337,7 +341,8 @@ fn with_gaps(results: RunResults, gaps: &[String]) -> RunResults {
 }
 
 fn scenario_changed(checkpoint: &SearchCheckpoint) -> CampaignError {
-    let (scenario, file) = (checkpoint.scenario.clone(), checkpoint.file.clone());
+    let scenario = checkpoint.scenario.clone();
+    let file = checkpoint.file.clone();
     CampaignError::new(
         ErrorClass::Host,
         ResumeError::ScenarioChanged { scenario, file },

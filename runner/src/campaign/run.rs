@@ -129,13 +129,16 @@ impl Campaign {
             dirs,
             mut next,
         } = prepared;
-        let (boots, ready) = (self.boot_cache()?, self.ready_cache()?);
-        let (mut reports, mut unwritten) = (Vec::<RunReport>::new(), None);
+        let boots = self.boot_cache()?;
+        let ready = self.ready_cache()?;
+        let mut reports = Vec::<RunReport>::new();
+        let mut unwritten = None;
         let parts = match start {
             StartPoint::PowerOn => self.command_parts(scenarios, &dirs, options),
             _ => Vec::new(),
         };
-        let (mut reach, mut begun) = (SettingsReach::default(), 0);
+        let mut reach = SettingsReach::default();
+        let mut begun = 0;
         for (index, (scenario, images)) in scenarios.iter().zip(&images).enumerate() {
             let place = PartPlace {
                 index,
@@ -172,28 +175,36 @@ impl Campaign {
             let failed = result.reports.iter().any(|report| report.totals.failed > 0);
             reports.extend(result.reports);
             unwritten = unwritten.or(result.unwritten);
-            let progress = (begun, scenarios.len());
             let fails_fast = options.fail_fast && failed;
-            if self.ends_early(scenario, progress, fails_fast, &mut reports) {
+            if self.ends_early(scenario, (begun, scenarios.len()), fails_fast, &mut reports) {
                 break;
             }
         }
         // An interrupted command may be resumed after its project has changed.
-        for (index, part) in parts.iter().enumerate().filter(|_| self.is_cancelled()) {
-            if let Some(Ok(dir)) =
-                (index >= begun || !part.is_search).then(|| OutputDir::open(&dirs[index]))
-            {
-                let bundler = ImageBundler::new(self, &scenarios[index], &images[index]);
-                self.sweep(options, &bundler, &dir, &boots)?
-                    .write_start_snapshot(PENDING_FILE);
+        if self.is_cancelled() {
+            for (index, part) in parts.iter().enumerate() {
+                if (index >= begun || !part.is_search)
+                    && let Ok(dir) = OutputDir::open(&dirs[index])
+                {
+                    let bundler = ImageBundler::new(self, &scenarios[index], &images[index]);
+                    self.sweep(options, &bundler, &dir, &boots)?
+                        .write_start_snapshot(PENDING_FILE);
+                }
             }
         }
-        let is_shard = self.options().selection.shard(0, 1).is_some();
-        if is_shard && reports.is_empty() && unwritten.is_none() {
+        if reports.is_empty() && unwritten.is_none() {
+            self.reject_empty_shard()?;
+        }
+        Ok(RunResults::new(reports, dirs, unwritten))
+    }
+
+    /// Fails if this command, which has run nothing, is a shard.
+    fn reject_empty_shard(&self) -> Result<(), CampaignError> {
+        if self.options().selection.shard(0, 1).is_some() {
             self.note("this shard has no seed to run; `merge` still needs its directory");
             return Err(CampaignError::nothing_selected());
         }
-        Ok(RunResults::new(reports, dirs, unwritten))
+        Ok(())
     }
 
     /// What a new command has to do for each scenario.
@@ -221,7 +232,10 @@ impl Campaign {
         reports: &mut [RunReport],
     ) -> bool {
         let skipped = format!("{} of {count} scenarios", count - done);
-        match reports.last_mut().filter(|_| done < count) {
+        if done >= count {
+            return false;
+        }
+        match reports.last_mut() {
             Some(last) if self.is_cancelled() => mark_interrupted(last, &skipped),
             Some(last) if fails_fast => {
                 let is_crash_test = !scenario.plan().faults.exhaustive.is_empty();
@@ -246,7 +260,8 @@ impl Campaign {
         start: StartPoint<'a>,
         place: PartPlace<'_>,
     ) -> (Sweep<'a>, Option<&'a SearchCheckpoint>, Option<ShardId>) {
-        let (mut resumed, index) = (None, place.index);
+        let mut resumed = None;
+        let index = place.index;
         let mut shard = self.options().selection.shard(index, place.scenarios.len());
         match start {
             StartPoint::PowerOn | StartPoint::Fix(_) => {}
@@ -264,7 +279,8 @@ impl Campaign {
             StartPoint::Merge(sets) => {
                 sweep.is_partial = sets[index].retain_saved(&mut sweep.seeds);
                 sweep.quiet |= !sets[index].is_search();
-                (sweep.site, shard) = (JobSite::Merge(&sets[index]), None);
+                sweep.site = JobSite::Merge(&sets[index]);
+                shard = None;
             }
         }
         (sweep, resumed, shard)
@@ -280,10 +296,10 @@ impl Campaign {
     ) -> Result<SweepResult, CampaignError> {
         let (mut sweep, resumed, shard) = self.start_sweep(sweep, start, place);
         let plan = sweep.selected.plan();
-        let explore = plan
-            .explore
-            .as_ref()
-            .filter(|_| options.searches(plan) && sweep.from.is_none());
+        let explore = match &plan.explore {
+            Some(explore) if options.searches(plan) && sweep.from.is_none() => Some(explore),
+            _ => None,
+        };
         let shard = shard
             .map(|id| sweep.become_shard(id, explore, resumed.is_some(), options.canaries))
             .transpose()?;
@@ -333,7 +349,8 @@ impl Campaign {
             _ if sweep.is_partial => None,
             _ if options.canaries => Some(CanaryScope::All),
             StartPoint::Snapshot(_) => None,
-            _ => CanaryScope::default_for(plan, is_search).filter(|_| !place.repeats_crash_test()),
+            _ if place.repeats_crash_test() => None,
+            _ => CanaryScope::default_for(plan, is_search),
         };
         if let Some(scope) = scope {
             super::canaries::run(&sweep, scope, start.recorded_build(), &mut result.reports);
@@ -342,11 +359,9 @@ impl Campaign {
     }
 
     fn announce(&self, sweep: &Sweep<'_>, is_search: bool) {
-        let (plan, dir, seeds) = (
-            sweep.selected.plan(),
-            sweep.out_dir.path(),
-            &sweep.seeds[..],
-        );
+        let plan = sweep.selected.plan();
+        let dir = sweep.out_dir.path();
+        let seeds = &sweep.seeds[..];
         tracing::info!(
             scenario = plan.name,
             seeds = seeds.len(),
@@ -446,7 +461,8 @@ impl Campaign {
         };
         let dir = OutputDir::path_for(None, scenario.plan(), false);
         let out_dir = OutputDir::create(&dir).classify(ErrorClass::Host)?;
-        let (images, boots) = (self.images(scenario)?, self.boot_cache()?);
+        let images = self.images(scenario)?;
+        let boots = self.boot_cache()?;
         policy.writable.push(dir.clone());
         self.confine(policy)?;
         // If this run writes no recording, an earlier one must not be mistaken for its result.
@@ -479,7 +495,9 @@ fn conclude(sweep: &Sweep<'_>, mut result: SweepResult) -> SweepResult {
         JobSite::Shard(shard) => *unwritten = unwritten.take().or(shard.finish(reports).err()),
         JobSite::Merge(shards) => shards.finish(reports, |seed| sweep.empty_report(seed)),
     }
-    if let Some(first) = reports.first_mut().filter(|_| !suspects.is_empty()) {
+    if let Some(first) = reports.first_mut()
+        && !suspects.is_empty()
+    {
         mark_suspects(first, suspects);
     }
     if !reports.is_empty() {

@@ -226,7 +226,8 @@ pub(super) fn run(
     discard_findings: bool,
     begin: impl FnOnce() -> Result<(), CampaignError>,
 ) -> Result<SweepResult, CampaignError> {
-    let (campaign, out_dir) = (sweep.campaign, sweep.out_dir);
+    let campaign = sweep.campaign;
+    let out_dir = sweep.out_dir;
     let strategies = strategies(sweep, explore)?;
     note_idle_cores(sweep, explore);
     let dirs = match resumed {
@@ -331,9 +332,10 @@ fn own_reports(
         other_runs: search
             .map(|search| search.tally.clone())
             .unwrap_or_default(),
-        earlier_hash: search
-            .and_then(|search| search.own_run_hash)
-            .filter(|_| sweep.replays == ReplayMode::First),
+        earlier_hash: match search {
+            Some(search) if sweep.replays == ReplayMode::First => search.own_run_hash,
+            _ => None,
+        },
         seeds: vec![sweep.seeds[0]],
         site: JobSite::Local,
         ..*sweep
@@ -348,7 +350,9 @@ fn own_reports(
 /// Says so if the plan cannot keep all cores busy. The number of islands affects the result, so it is never
 /// chosen from the host.
 fn note_idle_cores(sweep: &Sweep<'_>, explore: &ExploreSpec) {
-    let (islands, branches, jobs) = (explore.islands.count, explore.branches, sweep.jobs as u64);
+    let islands = explore.islands.count;
+    let branches = explore.branches;
+    let jobs = sweep.jobs as u64;
     let shards = sweep
         .site
         .shard()

@@ -23,7 +23,9 @@ impl SettingsShare<'_> {
     pub fn resolve(self, own: &ReachabilityTally, runs: &mut [&mut Vec<CheckResult>]) {
         let (tally, open) = &mut *self.reach.0.lock().unwrap_or_else(PoisonError::into_inner);
         tally.merge(own);
-        if let Some(first) = runs.first_mut().filter(|_| self.is_last) {
+        if self.is_last
+            && let Some(first) = runs.first_mut()
+        {
             // Only another combination's programs may have declared an assertion.
             first
                 .iter()

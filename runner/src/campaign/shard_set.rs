@@ -112,7 +112,8 @@ pub(super) struct ShardSet {
 
 impl ShardSet {
     fn new(shards: Vec<FoundShard>) -> Self {
-        let (mut results, mut gaps) = (BTreeMap::new(), Vec::new());
+        let mut results = BTreeMap::new();
+        let mut gaps = Vec::new();
         let count = shards[0].manifest.id.shards;
         let is_missing = |number: &u64| {
             shards
@@ -198,7 +199,8 @@ impl ShardSet {
 
     /// Narrows `seeds` down to those that have a result. Returns whether any result is missing.
     pub fn retain_saved(&self, seeds: &mut Vec<u64>) -> bool {
-        let (all, mut gaps) = (seeds.len(), lock(&self.gaps));
+        let all = seeds.len();
+        let mut gaps = lock(&self.gaps);
         if !self.is_search() {
             seeds.retain(|seed| self.results.contains_key(&run_file(*seed, false)));
         }
@@ -298,7 +300,8 @@ impl Campaign {
         &self,
         dirs: &[impl AsRef<Path>],
     ) -> Result<Vec<ShardSet>, CampaignError> {
-        let (mut found, mut shards) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut shards = Vec::new();
         dirs.iter()
             .for_each(|dir| find_dirs(dir.as_ref(), MAX_DEPTH, &mut found));
         for dir in found.into_values() {

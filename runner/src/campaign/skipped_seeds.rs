@@ -8,8 +8,11 @@ impl Sweep<'_> {
     /// Says in the last report how many seeds were skipped, and why.
     pub(super) fn note_skipped_seeds(&self, reports: &mut [RunReport]) {
         let missing = self.seeds.len() - reports.len();
+        if missing == 0 {
+            return;
+        }
         let has_failure = reports.iter().any(|report| report.totals.failed > 0);
-        let Some(last) = reports.last_mut().filter(|_| missing > 0) else {
+        let Some(last) = reports.last_mut() else {
             return;
         };
         let what = format!(

@@ -91,7 +91,8 @@ impl Campaign {
         at_ns: u64,
         path: &Path,
     ) -> Result<SnapshotOutcome, CampaignError> {
-        let (plan, images) = (scenario.plan(), self.images(scenario)?);
+        let plan = scenario.plan();
+        let images = self.images(scenario)?;
         self.confine(self.policy_for([plan]))?;
         let seed = seed.unwrap_or(plan.run.seed_first);
         let tape = crate::run::tape(plan, seed);
@@ -158,7 +159,8 @@ impl Campaign {
         recording: &Recording,
         scenario: &SelectedScenario,
     ) -> Result<Vec<u8>, CampaignError> {
-        let (at_ns, path) = (recording.end_ns, path.to_owned());
+        let at_ns = recording.end_ns;
+        let path = path.to_owned();
         self.note(&format!(
             "restoring the snapshot by replaying its first {}",
             human_duration(at_ns)

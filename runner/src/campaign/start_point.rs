@@ -60,16 +60,12 @@ pub(super) struct PartPlace<'a> {
 impl PartPlace<'_> {
     /// Records that this part has begun. The first also records the others, so that none can be forgotten.
     pub fn begin(self, out_dir: &OutputDir, start: StartPoint<'_>) -> Result<(), OutputError> {
-        for (part, dir) in self
-            .parts
-            .iter()
-            .zip(self.dirs)
-            .skip(1)
-            .filter(|_| self.index == 0)
-        {
-            let other = OutputDir::open(dir)?;
-            other.remove(&[PENDING_FILE])?;
-            part.write(&other)?;
+        if self.index == 0 {
+            for (part, dir) in self.parts.iter().zip(self.dirs).skip(1) {
+                let other = OutputDir::open(dir)?;
+                other.remove(&[PENDING_FILE])?;
+                part.write(&other)?;
+            }
         }
         let own = match start {
             StartPoint::Resume(parts) => parts[self.index].saved.as_ref(),
@@ -88,10 +84,8 @@ impl PartPlace<'_> {
 
     /// Whether the scenario before or after this one is another combination of its settings.
     pub fn shares_seeds_with(self, other: Option<usize>) -> bool {
-        let (own, other) = (
-            &self.scenarios[self.index],
-            other.and_then(|index| self.scenarios.get(index)),
-        );
+        let own = &self.scenarios[self.index];
+        let other = other.and_then(|index| self.scenarios.get(index));
         other.is_some_and(|other| {
             own.hash == other.hash && own.plan().shares_seeds_with(other.plan())
         })

@@ -180,7 +180,8 @@ impl Sweep<'_> {
         let wall_times = monitor.finish();
         self.site.check()?;
         self.merge_verdicts(&runs, &mut finished);
-        let (mut reports, mut digests) = (Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut digests = Vec::new();
         for run in &runs {
             if let Some(first) = finished[run.task].take() {
                 digests.push(first.digest);
@@ -275,7 +276,11 @@ impl Sweep<'_> {
             template.leg = RunRange::From(&from.kept);
         }
         let mut local = RunExecutor::new(template, self.jobs);
-        let fleet = self.site.fleet().filter(|_| self.from.is_none());
+        let fleet = if self.from.is_none() {
+            self.site.fleet()
+        } else {
+            None
+        };
         let mut executor = Dispatcher::new(fleet, spec, &mut local);
         execute_runs(&mut executor, requests, monitor, &|task, outcome| {
             let shard = self.site.shard().zip(outcome.as_ref().ok());
@@ -336,7 +341,8 @@ impl Sweep<'_> {
     /// Returns the run of each seed, and for each task the index of its run, or `None` if the task
     /// is a repeat.
     fn runs(&self) -> Result<(Vec<SeedRun>, Vec<Option<usize>>), CampaignError> {
-        let (mut runs, mut tasks) = (Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut tasks = Vec::new();
         let can_repeat = self.earlier_hash.is_none()
             && host_counter_reader(&self.selected.compiled.plan).is_none();
         for (index, &seed) in self.seeds.iter().enumerate() {
@@ -370,7 +376,8 @@ impl Sweep<'_> {
         run: Option<&SeedRun>,
         mut outcome: Result<RunOutcome, TaskError>,
     ) -> FinishedRun {
-        let (mut written, mut digest) = (WrittenFiles::default(), None);
+        let mut written = WrittenFiles::default();
+        let mut digest = None;
         let last = outcome
             .as_ref()
             .ok()
@@ -425,7 +432,8 @@ impl Sweep<'_> {
         if recompile::is_copy(self.bundler.selected) {
             return shell_line(&["chaosrun", "reproduce", &path_argument(dir)]);
         }
-        let (file, seed) = (path_argument(&self.selected.file), seed.to_string());
+        let file = path_argument(&self.selected.file);
+        let seed = seed.to_string();
         let plan = &self.selected.compiled.plan;
         let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
         let filter: &[&str] = match plan.variant.is_empty() {

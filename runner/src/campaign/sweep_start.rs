@@ -42,7 +42,8 @@ impl Sweep<'_> {
         is_resumed: bool,
         canaries: bool,
     ) -> Result<ShardWriter, CampaignError> {
-        let (plan, needed) = (self.selected.plan(), id.shards.max(2));
+        let plan = self.selected.plan();
+        let needed = id.shards.max(2);
         if self.campaign.options().remote.is_some() {
             return Err(ShardRefused::Workers).classify(ErrorClass::Usage);
         }

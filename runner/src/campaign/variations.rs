@@ -219,8 +219,8 @@ impl Sweep<'_> {
             let seeds = Vec::from_iter(numbers.map(|number| test.seed.saturating_add(number)));
             let now = new.map(|new| self.run_variations(new, &test.property, &seeds));
             if let Some(index) = now.iter().flatten().position(|result| result.has_failed) {
-                (rates.tried, rates.failing_seed) =
-                    (rates.tried + index as u64 + 1, Some(seeds[index]));
+                rates.tried += index as u64 + 1;
+                rates.failing_seed = Some(seeds[index]);
                 break;
             }
             let before = self.run_variations(old, &test.property, &seeds);

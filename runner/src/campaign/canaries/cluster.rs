@@ -102,7 +102,8 @@ fn has_only_bare_checks(plan: &Plan, results: &[CheckResult]) -> bool {
 impl CanaryTrial {
     /// The canaries that apply to a plan.
     fn all(plan: &Plan, clients: &BTreeSet<String>) -> Vec<Self> {
-        let (quiet_ns, end_ns) = (plan.faults.quiet_from_ns, plan.run.duration_ns);
+        let quiet_ns = plan.faults.quiet_from_ns;
+        let end_ns = plan.run.duration_ns;
         let at_ns = match quiet_ns.min(end_ns.saturating_sub(quiet_ns)) >= MARGIN_NS {
             true => quiet_ns - LEAD_NS,
             false => end_ns / 3 * 2,
@@ -303,13 +304,14 @@ pub(super) fn try_all(
     clients: &BTreeSet<String>,
     notes: &mut Vec<String>,
 ) -> Vec<CanaryResult> {
-    let (base, mut results) = (&runner.base, Vec::<CanaryResult>::new());
+    let base = &runner.base;
+    let mut results = Vec::<CanaryResult>::new();
     for trial in CanaryTrial::all(base, clients) {
-        let (name, mut result) = (
-            &trial.name,
-            trial.run(runner, base, trial.canary.clone(), true),
-        );
-        if let Some(deeper) = trial.deepened().filter(|_| result.is_missed()) {
+        let name = &trial.name;
+        let mut result = trial.run(runner, base, trial.canary.clone(), true);
+        if result.is_missed()
+            && let Some(deeper) = trial.deepened()
+        {
             result = trial.run(runner, base, deeper, true);
             if result.is_caught() {
                 notes.push(format!(
@@ -378,8 +380,9 @@ pub(super) fn try_cheapest(
     let mut nodes = servers(&base, clients);
     nodes.retain(|index| *index < base.selectable_nodes().len());
     let first = CanaryTrial::all(&base, clients).into_iter().next();
-    if let Some(first) =
-        first.filter(|_| !nodes.is_empty() && !results.iter().any(CanaryResult::is_caught))
+    if let Some(first) = first
+        && !nodes.is_empty()
+        && !results.iter().any(CanaryResult::is_caught)
     {
         let trial = CanaryTrial {
             name: "all services stay down".to_owned(),

@@ -89,7 +89,8 @@ impl ExerciseAudit<'_> {
                     && counts.effective > 0
                     && !counts.effects.contains_key(COMPLETED_LAGS)
                 {
-                    let (name, writes) = (&fault.name, thousands(writes));
+                    let name = &fault.name;
+                    let writes = thousands(writes);
                     let text = format!("`{name}` ended before {writes} writes had succeeded");
                     self.add(self.weight_of_block(false), &trigger.name, text);
                 }

@@ -140,7 +140,8 @@ impl FindingMinimizer<'_> {
                 minimized.claim_about(changed(&minimized.difference), &all)
             }
         };
-        let (property, stats) = (short_line(&self.finding.property), &minimized.tried);
+        let property = short_line(&self.finding.property);
+        let stats = &minimized.tried;
         tracing::info!(property, %stats, "minimized a finding");
         let runs = counted(stats.total() as u64, "run", "runs");
         self.campaign.note(&format!(
@@ -166,20 +167,23 @@ impl FindingMinimizer<'_> {
         self.symptom
             .get_or_init(|| later.map_or_else(|| violation.symptom(), str::to_owned));
         let ready_ns = outcome.ready_ns?;
-        let at_ns = violation
-            .moment
-            .as_ref()
-            .filter(|_| later.is_none())
-            .map_or(outcome.end_ns, |point| point.vtime_ns);
+        let at_ns = match &violation.moment {
+            Some(point) if later.is_none() => point.vtime_ns,
+            _ => outcome.end_ns,
+        };
         let at_ns = at_ns.checked_sub(ready_ns)?;
         let mut faults = ScheduledFault::from_outcome(&outcome);
         faults.retain(|fault| fault.at_ns <= at_ns);
         let quiet_ns = phase_start(&outcome.events, "quiet")
             .map_or(original.latest_quiet_ns(plan), |ns| ns - ready_ns);
         // A failure in the quiet period may need the whole run, so its trials are not shortened.
-        let tail_ns = (faults.last().map(|fault| at_ns - fault.at_ns))
-            .filter(|_| at_ns < quiet_ns)
-            .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
+        let tail_ns = match faults.last() {
+            Some(fault) if at_ns < quiet_ns => {
+                let delay_ns = at_ns - fault.at_ns;
+                Some(delay_ns + delay_ns / 4 + EXTRA_TIME_NS)
+            }
+            _ => None,
+        };
         let mut from = original.clone();
         if !faults.is_empty() {
             // The faults of a dense timeline can continue long after its failure.
@@ -207,7 +211,8 @@ impl FindingMinimizer<'_> {
         timing: &FailureTiming,
         burst: Option<CrashBurst>,
     ) -> Result<Option<Minimized>, ExecutorError> {
-        let (sweep, &FailureTiming { at_ns, tail_ns }) = (self.finding.sweep, timing);
+        let sweep = self.finding.sweep;
+        let &FailureTiming { at_ns, tail_ns } = timing;
         let Some(first) = self.trial(&from, tail_ns) else {
             self.note_skipped("the scenario or its images have changed since the run");
             return Ok(None);
@@ -357,9 +362,10 @@ impl FindingMinimizer<'_> {
                 || result.other_symptoms().any(|it| Some(it) == wanted)
         };
         let is_same = CheckResult::violated(&outcome.judgements, property).is_none_or(has_symptom);
-        outcome
-            .violates(&plan, property)
-            .filter(|_| !is_inconclusive && is_same)
+        if is_inconclusive || !is_same {
+            return None;
+        }
+        outcome.violates(&plan, property)
     }
 
     /// Compiles and runs a candidate. Returns `None` if it is invalid or cannot be run.
@@ -367,22 +373,22 @@ impl FindingMinimizer<'_> {
         let sweep = self.finding.sweep;
         let text = self.finding.text(self.dir, candidate, None);
         let compiled = compile_derived(sweep.selected, self.dir, &text)?;
-        let (images, mut plan) = (
-            sweep.bundler.images.derive(self.campaign, &compiled).ok()?,
-            compiled.plan,
-        );
+        let images = sweep.bundler.images.derive(self.campaign, &compiled).ok()?;
+        let mut plan = compiled.plan;
         plan.run.stop_on_failure = !self.finding.continued;
         let requests = [RunRequest::new(crate::run::tape(&plan, candidate.seed))];
         let spec = ClusterSpec {
             plan: &plan,
             images: &images,
-            ready: sweep.ready.filter(|_| images.len() == sweep.images.len()),
+            ready: if images.len() == sweep.images.len() {
+                sweep.ready
+            } else {
+                None
+            },
             ..sweep.cluster(&requests[0].tape)
         };
-        let (executor, observer) = (
-            &mut RunExecutor::new(spec.run_task(), sweep.jobs),
-            self.campaign.silent_observer(),
-        );
+        let executor = &mut RunExecutor::new(spec.run_task(), sweep.jobs);
+        let observer = self.campaign.silent_observer();
         let outcome = execute_runs(executor, &requests, &observer, &|_, outcome| outcome)
             .pop()??
             .ok()?;
@@ -442,7 +448,8 @@ impl<'a> BudgetedTester<'a> {
         tail_ns: Option<u64>,
         stage: u64,
     ) -> Result<(BatchOutcome, bool), ExecutorError> {
-        let (minimizer, is_first) = (self.minimizer, self.runs == 0);
+        let minimizer = self.minimizer;
+        let is_first = self.runs == 0;
         // The first batch runs even if the time is up.
         let is_out_of_time = || !is_first && minimizer.must_stop();
         if self.spent > stage * self.budget || is_out_of_time() {

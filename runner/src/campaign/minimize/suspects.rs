@@ -33,11 +33,13 @@ pub(in crate::campaign) fn report_single_fault(
     finding: &FindingCandidate<'_>,
     dirs: &FindingDirs<'_>,
 ) -> Result<Option<RunReport>, CampaignError> {
-    let (sweep, property) = (finding.sweep, &finding.property);
+    let sweep = finding.sweep;
+    let property = &finding.property;
     let Some(suspects) = &finding.suspects else {
         return Ok(None);
     };
-    let (plan, whole) = (sweep.selected.plan(), spelled_out(finding, suspects));
+    let plan = sweep.selected.plan();
+    let whole = spelled_out(finding, suspects);
     let quiet_ns = plan.run.duration_ns - plan.faults.quiet_from_ns;
     let candidates = single_fault_candidates(&whole, suspects.span_ns.clone(), quiet_ns);
     for (attempt, candidate) in candidates.into_iter().enumerate() {

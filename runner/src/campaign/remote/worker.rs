@@ -170,12 +170,10 @@ impl WorkerProcess<'_> {
         };
         self.campaign.check_images(plan, images)?;
         // If the cache has been cleaned meanwhile, the sandbox does not allow creating it again.
-        let ready = self
-            .campaign
-            .ready_cache()
-            .ok()
-            .flatten()
-            .filter(|_| setup.use_ready_cache);
+        let ready = match self.campaign.ready_cache() {
+            Ok(cache) if setup.use_ready_cache => cache,
+            _ => None,
+        };
         let no_boots = BootCache::disabled();
         let spec = ClusterSpec {
             plan,
@@ -190,7 +188,8 @@ impl WorkerProcess<'_> {
             ready: ready.as_ref().map(|ready| ready as _),
         };
         // Booting continues if the first job is cancelled, because later jobs need the cluster too.
-        let (jobs, stop) = (self.campaign.jobs(), || self.is_ending().then(String::new));
+        let jobs = self.campaign.jobs();
+        let stop = || self.is_ending().then(String::new);
         let not_ready = |_| "the cluster did not become ready";
         let branches = || -> SetupResult<_> {
             Ok(BranchExecutor::new(spec, jobs, snapshot_budget(), &stop)?.map_err(not_ready)?)
@@ -256,7 +255,8 @@ impl<R: PortableRequest> LeaseQueue<'_, R> {
         if lease.artifact_id() != self.images || input.setup != self.setup {
             return Ok(None);
         }
-        let (mut request, mut temporary) = (R::decode(input.request, self.plan)?, None);
+        let mut request = R::decode(input.request, self.plan)?;
+        let mut temporary = None;
         if let Some(dir) = request.output_dir() {
             temporary.insert(TempDir::new()?).path().clone_into(dir);
         }

@@ -41,7 +41,8 @@ impl SearchBudget {
 
     /// Starts to time the first branch. Call the result after every branch.
     pub fn time_first_branch(&self) -> impl Fn() {
-        let (wall, cpu) = (now(), cpu_time());
+        let wall = now();
+        let cpu = cpu_time();
         // Parallel branches inflate the CPU time, and a busy host the wall time.
         move || {
             self.run_cost

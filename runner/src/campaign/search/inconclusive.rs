@@ -60,7 +60,8 @@ fn reproducer_text(sweep: &Sweep<'_>, branch: &Witness, reason: &str) -> String 
     let reproducer = Reproducer::drawn(plan, sweep.seeds[0], &branch.forks, &branch.redraws);
     let name = format!("{}-unjudged", plan.name);
     let comment = format!("`chaosrun explore` could not fully check this run:\n{reason}");
-    let (original, dir) = (&sweep.selected.file, sweep.out_dir.path());
+    let original = &sweep.selected.file;
+    let dir = sweep.out_dir.path();
     scenario_text(&name, &comment, plan, original, dir, &reproducer)
 }
 
@@ -101,10 +102,10 @@ pub(super) fn add_untried_faults(
     reason: &str,
     report: &mut RunReport,
 ) {
-    let Some(covered) = search
-        .exhaustive_summary()
-        .filter(|_| report.totals.failed == 0)
-    else {
+    if report.totals.failed > 0 {
+        return;
+    }
+    let Some(covered) = search.exhaustive_summary() else {
         return;
     };
     let has_changes = search

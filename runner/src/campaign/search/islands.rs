@@ -277,9 +277,10 @@ impl EpochQueue<'_> {
 
 impl RequestQueue<EpochRequest, Response<EpochRequest>> for EpochQueue<'_> {
     fn next(&self) -> Option<(usize, EpochRequest)> {
-        let job = self
-            .wait(EpochSchedule::take)
-            .filter(|_| !self.is_closed())?;
+        let job = self.wait(EpochSchedule::take)?;
+        if self.is_closed() {
+            return None;
+        }
         let request = self
             .request(job)
             .map_err(|error| self.close(Some(Err(error))))

@@ -167,7 +167,8 @@ impl<'a> FindingReporter<'a> {
         explore: &ExploreSpec,
         budget: &SearchBudget,
     ) -> Result<Vec<RunReport>, CampaignError> {
-        let (failures, mut reports) = (search.failure_candidates(), Vec::new());
+        let failures = search.failure_candidates();
+        let mut reports = Vec::new();
         for (index, failure) in failures.iter().enumerate() {
             let is_new = |report: &&RunReport| {
                 !self
@@ -290,10 +291,8 @@ impl<'a> FindingReporter<'a> {
 
     /// The next finding, for `failure`.
     fn finding(&self, failure: &FailureCandidate<'_>) -> FindingCandidate<'a> {
-        let (witness, signature) = (
-            failure.witness,
-            failure.signature.cloned().unwrap_or_default(),
-        );
+        let witness = failure.witness;
+        let signature = failure.signature.cloned().unwrap_or_default();
         let mut provenance = format!("`chaosrun explore` found it in round {}.", witness.round);
         if !signature.is_empty() {
             provenance += &format!(

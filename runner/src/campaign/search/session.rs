@@ -77,7 +77,8 @@ impl<'a> SearchSession<'a> {
         mut self,
         strategies: Vec<Strategy>,
     ) -> Result<(Option<Search>, String), CampaignError> {
-        let (sweep, explore) = (self.sweep, self.explore);
+        let sweep = self.sweep;
+        let explore = self.explore;
         let plan = &sweep.selected.compiled.plan;
         let stop = stop_check(sweep, explore, self.budget);
         let tape = crate::run::tape(plan, sweep.seeds[0]);
@@ -119,7 +120,8 @@ impl<'a> SearchSession<'a> {
             }
         };
         let (reason, cache_misses) = if let Some(islands) = &islands {
-            let (root, count) = (executor.root().clone(), progress.islands_from(0).count());
+            let root = executor.root().clone();
+            let count = progress.islands_from(0).count();
             let mut local = EpochExecutor::new(executor, count);
             let reason = self.run_rounds(&mut search, Some(islands), |search, on_round| {
                 let mut executor = Dispatcher::new(fleet, spec, &mut local);
@@ -151,7 +153,9 @@ impl<'a> SearchSession<'a> {
         tape: &Tape,
         islands: Option<IslandProgress>,
     ) -> Search {
-        let (sweep, explore, plan) = (self.sweep, self.explore, self.sweep.selected.plan());
+        let sweep = self.sweep;
+        let explore = self.explore;
+        let plan = self.sweep.selected.plan();
         let expects_failures = sweep
             .known
             .is_some_and(|known| known.suppressing_store().is_some());
@@ -189,7 +193,11 @@ impl<'a> SearchSession<'a> {
                 ..spec.engine_options
             },
             // A cached ready cluster does not say whether its guests reported coverage during startup.
-            ready: spec.ready.filter(|_| scope != CoverageScope::Told),
+            ready: if scope == CoverageScope::Told {
+                None
+            } else {
+                spec.ready
+            },
             ..*spec
         };
         let start = match tempfile::tempdir_in(self.sweep.out_dir.path()) {
@@ -200,7 +208,8 @@ impl<'a> SearchSession<'a> {
             Ok(start) => start,
             Err(end) => return Ok(Err(end)),
         };
-        let (jobs, memory) = (self.sweep.local_jobs(), snapshot_budget());
+        let jobs = self.sweep.local_jobs();
+        let memory = snapshot_budget();
         let executor = BranchExecutor::from_start(covered, start.as_ref(), jobs, memory, stop)?;
         self.start.set(start);
         let lacks = |kind| {
@@ -239,7 +248,9 @@ impl<'a> SearchSession<'a> {
         islands: Option<&IslandCoordinator<'_>>,
         drive: impl FnOnce(&mut Search, RoundCallback<'_>) -> Result<String, CampaignError>,
     ) -> Result<String, CampaignError> {
-        let (sweep, campaign, explore) = (self.sweep, self.sweep.campaign, self.explore);
+        let sweep = self.sweep;
+        let campaign = self.sweep.campaign;
+        let explore = self.explore;
         let emit = |event: SearchEvent<'_>| campaign.emit(CampaignEvent::Search(event));
         let (wall, cpu) = sweep.deadline.left();
         let limit = Duration::from_nanos(explore.wall_limit_ns);
@@ -275,7 +286,9 @@ impl<'a> SearchSession<'a> {
         let stopped = drive(search, &mut on_round);
         let mut stopped = sweep.site.check().and(stopped);
         self.save(search, islands);
-        if let Some(islands) = islands.filter(|_| stop_reason(search, explore, sweep).is_none()) {
+        if let Some(islands) = islands
+            && stop_reason(search, explore, sweep).is_none()
+        {
             stopped = islands.admit_remaining(search).and(stopped);
         }
         self.cache_start();
@@ -389,7 +402,8 @@ fn stop_check(
     explore: &ExploreSpec,
     budget: &SearchBudget,
 ) -> impl Fn() -> Option<String> + Sync {
-    let (started, wall_limit) = (clock::now(), Duration::from_nanos(explore.wall_limit_ns));
+    let started = clock::now();
+    let wall_limit = Duration::from_nanos(explore.wall_limit_ns);
     let cancelled = sweep.campaign.start_running();
     move || match cancelled.load(Ordering::Relaxed) {
         true => Some("the search was interrupted".to_owned()),
