@@ -48,10 +48,8 @@ impl InputDir {
     /// Points the link here, and deletes the programs that it led to unless a finding needs them. A directory
     /// with the link's name stays, because it is the user's or that of an older release.
     pub fn make_latest(&self) {
-        let (link, name) = (
-            self.path.with_file_name(LINK),
-            self.path.file_name().unwrap_or_default(),
-        );
+        let link = self.path.with_file_name(LINK);
+        let name = self.path.file_name().unwrap_or_default();
         let earlier = fs::read_link(&link)
             .ok()
             .and_then(|it| it.into_os_string().into_string().ok());

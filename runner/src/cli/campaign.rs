@@ -148,13 +148,17 @@ impl BatchDisplay {
         };
         let screen = std::io::stderr().is_terminal().then(MultiProgress::new);
         show(screen.clone());
-        let total = screen.as_ref().filter(|_| seeds.len() > 2).map(|screen| {
+        let total = if let Some(screen) = &screen
+            && seeds.len() > 2
+        {
             let bar =
                 ProgressBar::new(seeds.len() as u64).with_style(style("{pos} of {len} runs done"));
             let bar = screen.add(bar);
             bar.tick();
-            bar
-        });
+            Some(bar)
+        } else {
+            None
+        };
         let mut seen = BTreeSet::new();
         Self {
             heartbeat: screen

@@ -23,7 +23,8 @@ pub(super) fn end_preparation() {
 
 /// Prints the most expensive programs and steps, if the command was slow.
 pub(super) fn show() {
-    let (all, preparation) = (cpu_time(), PREPARATION.get().copied().unwrap_or_default());
+    let all = cpu_time();
+    let preparation = PREPARATION.get().copied().unwrap_or_default();
     if all >= SLOW {
         say(&describe(all, preparation, Vec::from_iter(guest_costs())));
     }

@@ -231,7 +231,8 @@ impl CrashTestArgs {
             .get_or_insert_with(|| "chaosrun-out/crash-test".into())
             .clone();
         let test = self.test(&std::mem::take(&mut options.seeds))?;
-        let (source, disks) = (test.source.clone(), test.disks.clone());
+        let source = test.source.clone();
+        let disks = test.disks.clone();
         let input = InputDir::claim(&out, &test.input_name()).map_err(CrashTestError::at(&out))?;
         let (file, text) = test.write(&input.path)?;
         input.make_latest();
@@ -350,8 +351,9 @@ fn require_success_without_faults(
 
 /// The last line, such as `41 of 41 sites, 612 crash states, 2 findings`.
 fn total(results: &RunResults, filesystems: usize) -> String {
-    let (reports, mut total, mut tried) =
-        (&results.document.reports, ExhaustiveSummary::default(), 0);
+    let reports = &results.document.reports;
+    let mut total = ExhaustiveSummary::default();
+    let mut tried = 0;
     for report in reports {
         let Some(own) = report
             .exploration

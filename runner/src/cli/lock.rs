@@ -86,7 +86,8 @@ impl LockArgs {
                 packages.inspect_err(failed).or_exit(Exit::HostCannot)?,
             );
         }
-        let (path, text) = (ScenarioLock::path_for(&checked.path), lock.to_string());
+        let path = ScenarioLock::path_for(&checked.path);
+        let text = lock.to_string();
         if lock.is_empty() && !path.exists() {
             say(&format!(
                 "{}: has no Debian kernel or packages",

@@ -111,7 +111,8 @@ pub(super) struct CommonRunArgs {
 
 impl RunArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let (campaign, mut options) = (self.options.campaign(), self.options.run_options());
+        let campaign = self.options.campaign();
+        let mut options = self.options.run_options();
         options.canaries = self.canaries;
         options.time_budget = self.time.map(Duration::from_nanos);
         options.cpu_budget = self.cpu.map(Duration::from_nanos);
@@ -130,8 +131,11 @@ impl RunArgs {
             say(&hint);
         }
         let results = campaign.run(&scenarios, &options)?;
-        let next = next_command(&results.document)
-            .filter(|_| scenarios.len() == 1 && !self.options.messages.is_json());
+        let next = if scenarios.len() == 1 && !self.options.messages.is_json() {
+            next_command(&results.document)
+        } else {
+            None
+        };
         let exit = self.options.publish_results(results)?;
         if let (Exit::Passed, Some(next)) = (exit, next) {
             say(&format!("        to search other timelines: {next}"));

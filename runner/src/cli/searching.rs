@@ -229,10 +229,8 @@ impl SearchProgress {
     /// The time until the first limit ends the search, unless a finding does so. `None` while its pace is
     /// unknown.
     fn time_left(&self, search: &Search) -> Option<Duration> {
-        let (elapsed, done) = (
-            self.started.elapsed(),
-            search.branches - self.resumed_branches,
-        );
+        let elapsed = self.started.elapsed();
+        let done = search.branches - self.resumed_branches;
         let by_pace = match self.max_branches {
             Some(all) => time_at_pace(elapsed, done, all.saturating_sub(search.branches))?,
             None if self.is_exhaustive => {

@@ -85,7 +85,8 @@ impl SuiteArgs {
         let input = InputDir::claim(&out, &input_name(&options))
             .map_err(|source| SuiteError::File { path: out, source })
             .or_exit(Exit::HostCannot)?;
-        let (dir, path) = (&input.path, input.path.join("scenario.kdl"));
+        let dir = &input.path;
+        let path = input.path.join("scenario.kdl");
         let written = fs::create_dir_all(dir).and_then(|()| {
             if fs::read_to_string(&path).is_ok_and(|text| !text.contains(OPTIONS_HEADER)) {
                 return Err(io::Error::other(
