@@ -137,7 +137,8 @@ impl CrashTest {
     /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its
     /// text for a file in the working directory.
     pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
-        let (file, root) = (input.join(SCENARIO), input.join(PROGRAMS));
+        let file = input.join(SCENARIO);
+        let root = input.join(PROGRAMS);
         if input.exists() {
             // A full disk can keep the header from being written.
             let is_unfinished = fs::read(&file).unwrap_or_default().is_empty()

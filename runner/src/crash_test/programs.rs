@@ -240,8 +240,9 @@ impl ProgramCollector {
             match path {
                 Some(path) if !name.starts_with('/') => {
                     rewritten += &quoted(&path, &rewritten);
-                    self.replaced
-                        .extend(host_files::data_name(name).filter(|_| !word.is_class_path()));
+                    if !word.is_class_path() {
+                        self.replaced.extend(host_files::data_name(name));
+                    }
                 }
                 _ => rewritten += word.text,
             }
@@ -286,8 +287,9 @@ impl ProgramCollector {
             if std::mem::replace(&mut is_class_path, words::precedes_class_path(word)) {
                 *word = self.add_class_path(word)?;
             } else if let Some(path) = self.add_word(word)? {
-                self.replaced
-                    .extend(host_files::data_name(word).filter(|_| index > 0));
+                if index > 0 {
+                    self.replaced.extend(host_files::data_name(word));
+                }
                 *word = path;
             }
         }
@@ -319,7 +321,12 @@ impl ProgramCollector {
     /// Adds the program that a word of the user's may name. Returns its path, if the word is one.
     fn add_word(&mut self, word: &str) -> Result<Option<String>, CrashTestError> {
         self.has_class_path |= word == "-jar";
-        match own_program(word).filter(|_| self.is_on_host(word)) {
+        let program = if self.is_on_host(word) {
+            own_program(word)
+        } else {
+            None
+        };
+        match program {
             // That of a virtual environment is often named by its path.
             Some(path)
                 if self.uses_host
@@ -584,14 +591,17 @@ impl ProgramCollector {
                 .map(|(name, value)| (name.to_owned(), value)),
         );
         env.extend(self.env);
-        let real = self
-            .own_files
-            .iter()
-            .filter(|_| !self.uses_host)
-            .map(|path| path.to_string_lossy().into_owned());
+        let own_files = if self.uses_host {
+            BTreeSet::new()
+        } else {
+            self.own_files
+                .iter()
+                .map(|path| path.to_string_lossy().into_owned())
+                .collect()
+        };
         Ok(StagedPrograms {
             env,
-            own_files: real.collect(),
+            own_files,
             mount: if self.root.place(Path::new("/data")).exists() {
                 "/chaosrun-data"
             } else {

@@ -88,11 +88,12 @@ pub(super) fn neighbors(script: &Path, extensions: &[&str]) -> Vec<PathBuf> {
         it.extension()
             .is_some_and(|own| extensions.iter().any(|it| own == *it))
     });
-    let project = directory
-        .parent()
-        .filter(|_| directory.ends_with("bin") || directory.ends_with("exe"));
+    let project = match directory.parent() {
+        Some(parent) if directory.ends_with("bin") || directory.ends_with("exe") => parent,
+        _ => directory,
+    };
     // That of `/usr/bin` is the system's.
-    let library = Some(project.unwrap_or(directory).join("lib"))
+    let library = Some(project.join("lib"))
         .filter(|it| it.is_dir() && !script.starts_with("/usr") && extensions != ["py"]);
     modules.chain(library).collect()
 }

@@ -114,7 +114,8 @@ impl CrashTest {
     }
 
     fn variant(&self, filesystem: TestedFilesystem, is_first: bool, mount: &str) -> NodeBuilder {
-        let (node, (name, kind, options)) = (NodeBuilder::new, filesystem.settings());
+        let node = NodeBuilder::new;
+        let (name, kind, options) = filesystem.settings();
         let disk = |name: &str, mount: &str| {
             node("disk")
                 .arg(name)

@@ -35,14 +35,18 @@ pub(super) fn precedes_class_path(word: &str) -> bool {
 /// if it `is_file`. The last word may be empty.
 pub(crate) fn split(command: &str, is_file: impl Fn(&str) -> bool) -> Vec<ShellWord<'_>> {
     let is_separator = |letter: char| SEPARATORS.contains(letter);
-    let (mut words, mut rest, mut previous, mut quote) = (Vec::new(), command, "", None);
+    let mut words = Vec::new();
+    let mut rest = command;
+    let mut previous = "";
+    let mut quote = None;
     while !rest.is_empty() {
         let (gap, after) = rest.split_at(rest.find(|it| !is_separator(it)).unwrap_or(rest.len()));
         // In `"$(dirname "$0")/a b"`, the quote that opened the word is further back.
+        let earlier_quote = if gap == ")" { quote } else { None };
         quote = gap
             .chars()
             .rfind(|it| ['\'', '"'].contains(it))
-            .or(quote.filter(|_| gap == ")"));
+            .or(earlier_quote);
         let quoted = quote
             .and_then(|it| after.find(it))
             .filter(|end| is_file(&after[..*end]));
@@ -61,7 +65,8 @@ pub(crate) fn split(command: &str, is_file: impl Fn(&str) -> bool) -> Vec<ShellW
             previous,
             is_in_source_command,
         });
-        (rest, previous) = (later, text);
+        rest = later;
+        previous = text;
     }
     words
 }
@@ -74,8 +79,13 @@ pub(crate) fn quoted(path: &str, before: &str) -> String {
         .into_iter()
         .find(is_closed_by)
         .unwrap_or_default();
-    let mut starts = before.rmatch_indices(open).filter(|_| !open.is_empty());
-    let start = starts.find(|(at, _)| shlex::split(&before[..*at]).is_some());
+    let start = if open.is_empty() {
+        None
+    } else {
+        before
+            .rmatch_indices(open)
+            .find(|(at, _)| shlex::split(&before[..*at]).is_some())
+    };
     let path = &match start {
         Some((at, _)) if before[..at].trim_end().ends_with("sh -c") => {
             quoted(path, &before[at + 1..])
