@@ -336,7 +336,8 @@ impl<'a> DebugSession<'a> {
 
     /// The `nodes` command: each node's status and last console line.
     fn nodes(&self) -> DebugOutput {
-        let (mut out, mut data) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut data = Vec::new();
         for (index, node) in self.plan.nodes.iter().enumerate() {
             let status = self.timeline.world().status(index);
             let status =
@@ -390,10 +391,12 @@ impl<'a> DebugSession<'a> {
                 values.insert((name, key.as_str()), value);
             }
         }
-        let (mut out, mut data) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut data = Vec::new();
         for ((node, key), value) in values {
             data.push(json!({ "node": node, "key": key, "value": value }));
-            let (key, value) = (text::line(key, 40), text::short_line(&value.to_string()));
+            let key = text::line(key, 40);
+            let value = text::short_line(&value.to_string());
             out.push_str(&format!("{node:<10} {key:<24} {value}\n"));
         }
         Ok(DebugOutput::new(out, data))
@@ -415,7 +418,8 @@ impl<'a> DebugSession<'a> {
                 );
             }
         }
-        let (mut out, mut data) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut data = Vec::new();
         let lasts = |span: &&FaultSpan| span.from <= now && span.to.is_some_and(|to| now < to);
         for FaultSpan {
             name,
@@ -449,11 +453,14 @@ impl<'a> DebugSession<'a> {
     /// The `frames` command: the Ethernet frames in flight.
     fn frames(&self) -> DebugOutput {
         let now = self.now_ns();
-        let (mut out, mut data) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut data = Vec::new();
         for frame in self.timeline.world().frames_in_flight() {
             let after = human_duration(frame.arrival.as_nanos().saturating_sub(now));
             let (description, frame_json) = format_frame(&frame);
-            let (network, from, to) = (&frame.network, &frame.from, &frame.to);
+            let network = &frame.network;
+            let from = &frame.from;
+            let to = &frame.to;
             out.push_str(&format!(
                 "{network:<8} {from} → {to}, frame {}, arrives in {after:<12} {description}\n",
                 frame.number
@@ -493,8 +500,10 @@ impl<'a> DebugSession<'a> {
     /// The `state` command: the state hash and, with `parts`, the digest of each component.
     fn state(&mut self, parts: bool) -> Result<DebugOutput, DebugError> {
         let state = self.timeline.state_hash()?;
-        let parts = state.components.iter().filter(|_| parts);
-        let parts = parts.map(|part| (&part.name, format!("{:032x}", part.digest)));
+        let shown = if parts { &state.components[..] } else { &[] };
+        let parts = shown
+            .iter()
+            .map(|part| (&part.name, format!("{:032x}", part.digest)));
         let parts: Vec<_> = parts.collect();
         let hash = format!("{:032x}", state.unchained());
         let lines = parts

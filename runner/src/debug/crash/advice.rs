@@ -96,10 +96,8 @@ impl CrashStory {
                 false => format!("`{}`", self.name(path)),
             });
         let names = listed(names.collect(), "more", "more");
-        let (after, next) = (
-            self.describe(&self.operations[last]),
-            &self.operations[next],
-        );
+        let after = self.describe(&self.operations[last]);
+        let next = &self.operations[next];
         let before = match next.action {
             FileAction::Tell(_) => "the program reports success".to_owned(),
             _ if self.describe(next) == after => "the next one".to_owned(),
@@ -122,10 +120,8 @@ impl CrashStory {
 
     /// Further advice if a lost write precedes its file's rename. A sync after both cures only this crash.
     fn sync_before_rename(&self, lost: &[usize]) -> Option<String> {
-        let (mut written, operations) = (
-            BTreeSet::new(),
-            lost.iter().map(|index| &self.operations[*index]),
-        );
+        let mut written = BTreeSet::new();
+        let operations = lost.iter().map(|index| &self.operations[*index]);
         for it in operations.filter(|it| it.handle.is_some()) {
             match &it.action {
                 FileAction::Write { .. } => _ = written.insert(&it.handle),

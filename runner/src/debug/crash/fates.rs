@@ -52,10 +52,8 @@ fn fate(
     use FileAction::{Create, Metadata, Remove, Rename, Space, Sync, Truncate};
     use OperationFate::{Kept, Lost};
     let own = Some(&operations[index]).filter(|own| own.is_change())?;
-    let (handle, later) = (
-        own.handle.as_ref()?,
-        operations[index + 1..].iter().filter(|it| it.is_change()),
-    );
+    let handle = own.handle.as_ref()?;
+    let later = operations[index + 1..].iter().filter(|it| it.is_change());
     let exists = files.names.values().any(|other| other == handle);
     let has_name = files.names.get(&own.path) == Some(handle);
     let mut names = vec![&own.path];
@@ -112,10 +110,10 @@ fn fate(
             let is_same =
                 |it: &FileOperation| matches!(it.action, Metadata(other, _) if other == *attribute);
             let is_hidden = later.clone().any(|it| it.has_file_of(own) && is_same(it));
-            let found = files
-                .attributes
-                .get(&(handle.clone(), *attribute))
-                .filter(|_| !is_hidden)?;
+            if is_hidden {
+                return None;
+            }
+            let found = files.attributes.get(&(handle.clone(), *attribute))?;
             Some(if *found == (*value)? { Kept } else { Lost })
         }
         _ => content_fate(operations, index, files.ranges.get(&index)?),
@@ -200,7 +198,8 @@ fn write_fate(
     found: &[u8],
     hidden: &[std::ops::Range<u64>],
 ) -> Option<OperationFate> {
-    let (mut sectors, end) = (Vec::new(), offset.checked_add(data.len() as u64)?);
+    let mut sectors = Vec::new();
+    let end = offset.checked_add(data.len() as u64)?;
     let mut start = offset;
     while start < end {
         let until = (start / SECTOR + 1).saturating_mul(SECTOR).min(end);

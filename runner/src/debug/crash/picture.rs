@@ -129,7 +129,8 @@ impl CrashStory {
             }
             StorageFault::Error(_) => ("the call above fails", self.hit + 1),
         };
-        let (mut rows, mut next) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut next = 0;
         for index in shown.into_iter().chain([self.operations.len()]) {
             rows.extend((index > next).then(|| format!("{:<7} …", "")));
             rows.extend((index == marked).then(|| format!("─────── {label}")));

@@ -224,7 +224,8 @@ impl CrashStory {
 
     /// What the program did after a failed call with this index.
     fn reaction(&self, index: usize) -> Vec<String> {
-        let (failed, later) = (&self.operations[index], &self.operations[index + 1..]);
+        let failed = &self.operations[index];
+        let later = &self.operations[index + 1..];
         let mut sentences = Vec::new();
         if let FileAction::Sync(_) = failed.action {
             let earlier = self.operations[..index]
@@ -295,22 +296,19 @@ impl CrashStory {
             false => "did not, or only in part",
         };
         let lost = self.lost();
-        let (reordering, promise) = (self.reordering(&lost), self.broken_promise(&lost));
+        let reordering = self.reordering(&lost);
+        let promise = self.broken_promise(&lost);
         if let Some((kept, lost)) = &reordering {
-            let (kept, all) = (
-                self.describe(&self.operations[*kept]),
-                self.describe_all(lost),
-            );
+            let kept = self.describe(&self.operations[*kept]);
+            let all = self.describe_all(lost);
             sentences.push(format!(
                 "{kept} reached the disk; {all}, made before it, {}.",
                 verb(lost)
             ));
         }
         if let Some((told, lost)) = &promise {
-            let (told, all) = (
-                self.describe(&self.operations[*told]),
-                self.describe_all(lost),
-            );
+            let told = self.describe(&self.operations[*told]);
+            let all = self.describe_all(lost);
             sentences.push(format!(
                 "The program had {told}, but {all} had not become durable."
             ));

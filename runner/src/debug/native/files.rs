@@ -74,7 +74,8 @@ impl PathMap {
 
     /// Replaces these paths wherever one begins in a command or a configuration.
     pub(super) fn rewrite(&self, text: &str) -> String {
-        let (mut out, mut rest) = (String::new(), text);
+        let mut out = String::new();
+        let mut rest = text;
         while let Some(at) = rest.find('/') {
             out += &rest[..at];
             // A URL has `:///data`.
@@ -84,15 +85,12 @@ impl PathMap {
                 .rsplit(' ')
                 .next()
                 .is_some_and(|it| it.len() == 2 && it.starts_with('-'));
-            match self
-                .strip(&rest[at..])
-                .filter(|_| !continues_path || is_option)
-            {
-                Some((new, after)) => {
+            match self.strip(&rest[at..]) {
+                Some((new, after)) if !continues_path || is_option => {
                     out += &format!("{ROOT}{new}");
                     rest = after;
                 }
-                None => {
+                _ => {
                     out.push('/');
                     rest = &rest[at + 1..];
                 }
@@ -124,7 +122,8 @@ fn append_exact_time(
 fn archive(entries: &[GuestEntry]) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for entry in entries {
-        let (mut header, name) = (tar::Header::new_gnu(), entry.path.trim_start_matches('/'));
+        let mut header = tar::Header::new_gnu();
+        let name = entry.path.trim_start_matches('/');
         header.set_mode(entry.mode & 0o777);
         header.set_uid(entry.owner.0.into());
         header.set_gid(entry.owner.1.into());
@@ -162,8 +161,10 @@ pub(super) fn packed(entries: &[GuestEntry]) -> io::Result<String> {
 
 /// Commands that create `entries`, whose texts may have the placeholder. Short ones stay readable.
 pub(super) fn readable(entries: Vec<GuestEntry>) -> io::Result<String> {
-    let (mut shown, mut others, mut later, mut count) =
-        (String::new(), Vec::new(), String::new(), 0);
+    let mut shown = String::new();
+    let mut others = Vec::new();
+    let mut later = String::new();
+    let mut count = 0;
     for entry in entries {
         let text = match &entry.kind {
             GuestEntryKind::File(content) => str::from_utf8(content).ok(),

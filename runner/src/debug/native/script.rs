@@ -215,7 +215,8 @@ impl NativeTest {
 
     /// The script that injects `fault`.
     pub fn script(&self, fault: &NativeFault) -> io::Result<String> {
-        let (mut out, code) = (self.header(&fault.method), self.method_code(&fault.method)?);
+        let mut out = self.header(&fault.method);
+        let code = self.method_code(&fault.method)?;
         let (filesystem, options) = &self.filesystem;
         // `/tmp` may be in memory, and some programs treat the files there as scratch.
         let hides_default = self

@@ -104,7 +104,9 @@ impl FileCall {
 
     /// Asks the kernel which file and offset the call will use. Returns whether it can change anything.
     fn identify(&mut self, caller: &mut GuestCaller<'_>) -> io::Result<bool> {
-        let (file, number, arguments) = (self.file(), self.number, self.arguments);
+        let file = self.file();
+        let number = self.number;
+        let arguments = self.arguments;
         match &mut self.operation.action {
             FileAction::Tell(_) => {
                 self.operation.old_size = kept_output_position(caller, arguments[0]);

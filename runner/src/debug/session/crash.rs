@@ -69,7 +69,8 @@ impl ExplainedCrash {
         let hit = self.story.hit.min(self.calls.len().checked_sub(1)?);
         let is_after = self.phase == CallPhase::After;
         let target = self.calls[..=hit].iter().rfind(|it| it.call.is_some())?;
-        let (call, from) = (target.call.as_ref()?, &self.calls[index]);
+        let call = target.call.as_ref()?;
+        let from = &self.calls[index];
         let span = from.entry.at_ns + 1..=target.entry.at_ns;
         let is_counted = |(at_ns, site): &&(u64, u32)| *site == call.site && span.contains(at_ns);
         let trigger = CallTrigger {
@@ -240,10 +241,8 @@ impl DebugSession<'_> {
                 let RunEventKind::Fault(record) = &event.kind else {
                     return None;
                 };
-                let (fault, kinds) = (
-                    &record.fault,
-                    ["kill", "power-loss", "process-kill", "call-error"],
-                );
+                let fault = &record.fault;
+                let kinds = ["kill", "power-loss", "process-kill", "call-error"];
                 let caller = fault
                     .details
                     .named
@@ -300,7 +299,8 @@ impl DebugSession<'_> {
             return Ok(None);
         };
         self.timeline.go_to(boot_ns + 1)?;
-        let (end_ns, mounts) = (self.timeline.boot_span(node).end, self.mounts(node));
+        let end_ns = self.timeline.boot_span(node).end;
+        let mounts = self.mounts(node);
         let Some(start) = self
             .timeline
             .find_transition(node, end_ns, |it| call_number(it) == Some(Sysno::execve))?
@@ -349,9 +349,13 @@ impl DebugSession<'_> {
         let is_hit = |it: &FileCall| {
             it.entry.at_ns + TRAP_STOP_NS <= at_ns && it.call.as_ref().map(|it| it.site) == site
         };
-        let hit = calls.iter().rposition(is_hit).filter(|_| site.is_some());
+        let hit = if site.is_some() {
+            calls.iter().rposition(is_hit)
+        } else {
+            None
+        };
         let hit_ns = hit.map(|hit| calls[hit].entry.at_ns);
-        if let Some((hit, hit_ns)) = hit.zip(hit_ns).filter(|_| is_error) {
+        if is_error && let Some((hit, hit_ns)) = hit.zip(hit_ns) {
             let span = hit_ns - 1..boot.end.min(at_ns + REACTION_NS);
             let mut later = self.file_calls(node, span, MAX_OPERATIONS, site)?;
             later.retain(|it| {
@@ -362,7 +366,8 @@ impl DebugSession<'_> {
                 .take_while(|it| it.operation.action != FileAction::Idle);
             calls.splice(hit.., reaction.take(1 + MAX_AFTER));
         }
-        let (mut kept, mut entries) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut entries = Vec::new();
         for mut call in calls {
             entries.extend(call.call.as_ref().map(|it| (call.entry.at_ns, it.site)));
             let is_hit = Some(call.entry.at_ns) == hit_ns;
@@ -451,7 +456,8 @@ impl DebugSession<'_> {
 
     /// Warns of what ext4 forgives in a run without faults.
     pub(crate) fn durability_warnings(&mut self) -> Result<Vec<String>, DebugError> {
-        let (ready_ns, mut warnings) = (self.outcome.ready_ns.unwrap_or(0), Vec::new());
+        let ready_ns = self.outcome.ready_ns.unwrap_or(0);
+        let mut warnings = Vec::new();
         for node in 0..self.plan.nodes.len() {
             let calls = self.file_calls(node, 0..self.timeline.end_ns(), MAX_OPERATIONS, None)?;
             let setup = calls.partition_point(|call| call.entry.at_ns < ready_ns);

@@ -54,7 +54,8 @@ struct ProcessEndProbe {
 
 impl MachineProbe for ProcessEndProbe {
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
-        let (process, transition) = (thread.identity.process, ThreadTransition::of(thread));
+        let process = thread.identity.process;
+        let transition = ThreadTransition::of(thread);
         if !thread.identity.program.is_empty() {
             self.threads.insert(
                 (process, transition.thread),
@@ -70,7 +71,8 @@ impl DebugSession<'_> {
     /// Seeks from a failure of `node` at the current time back to the call that reported it, or to the
     /// instruction that crashed. Returns whether there is one; otherwise the position stays.
     pub(crate) fn seek_failing_call(&mut self, node: &str) -> Result<bool, DebugError> {
-        let (index, now) = (self.node(node)?, self.now_ns());
+        let index = self.node(node)?;
+        let now = self.now_ns();
         let mut events = self
             .outcome
             .events
@@ -105,8 +107,8 @@ impl DebugSession<'_> {
                         .process_table(index)
                         .unwrap_or_default()
                         .threads;
-                    let caller =
-                        caller.filter(|_| threads.iter().any(|thread| thread.runs_on == caller));
+                    let runs_thread = threads.iter().any(|thread| thread.runs_on == caller);
+                    let caller = if runs_thread { caller } else { None };
                     return Ok(self.focus_on(index, caller).focus.is_some());
                 }
                 write
@@ -137,7 +139,8 @@ impl DebugSession<'_> {
         node: &str,
         at_ns: u64,
     ) -> Result<Vec<StackFrame>, DebugError> {
-        let (index, since) = (self.node(node)?, at_ns.saturating_sub(LOOK_BACK_NS));
+        let index = self.node(node)?;
+        let since = at_ns.saturating_sub(LOOK_BACK_NS);
         self.timeline.go_to(at_ns.saturating_sub(1))?;
         let mut found = self.timeline.find_transition(index, since, |_| true)?;
         if let Some(ThreadTransition {
@@ -164,7 +167,8 @@ impl DebugSession<'_> {
 
     /// The vCPU that executed the instruction before the current time.
     fn last_active_vcpu(&mut self, node: usize) -> Result<Option<usize>, DebugError> {
-        let (now, after) = (self.now_ns(), self.vcpu_states(node).unwrap_or_default());
+        let now = self.now_ns();
+        let after = self.vcpu_states(node).unwrap_or_default();
         self.timeline.go_to(now.saturating_sub(1))?;
         let before = self.vcpu_states(node).unwrap_or_default();
         self.timeline.go_to(now)?;

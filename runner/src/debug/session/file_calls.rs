@@ -318,7 +318,8 @@ impl MachineProbe for FileCallProbe {
     }
 
     fn on_store(&mut self, thread: &ProbedThread<'_>) {
-        let (details, call) = (&thread.identity.details, thread.identity.call.as_ref());
+        let details = &thread.identity.details;
+        let call = thread.identity.call.as_ref();
         let Some((call, file)) = call.and_then(|it| Some((it, it.file.as_deref()?))) else {
             return;
         };

@@ -64,7 +64,10 @@ impl GuestFileStamp {
 
 /// The call that a thread is making.
 pub(super) fn call_number(thread: &ProbedThread<'_>) -> Option<Sysno> {
-    Sysno::new(thread.regs[RAX] as u32 as usize).filter(|_| thread.is_call)
+    if !thread.is_call {
+        return None;
+    }
+    Sysno::new(thread.regs[RAX] as u32 as usize)
 }
 
 /// The error number, if a call's result is one.
@@ -99,7 +102,8 @@ impl MachineProbe for CallInjector {
                 if self.is_executing && matches!(self.request, Some((Sysno::execve, _))) {
                     return;
                 }
-                (self.cr3, self.return_address) = (thread.cr3, Some(thread.rip));
+                self.cr3 = thread.cr3;
+                self.return_address = Some(thread.rip);
                 self.is_executing = self.request.is_some();
                 let (number, arguments) =
                     self.request.clone().unwrap_or((Sysno::getpid, Vec::new()));
@@ -109,7 +113,8 @@ impl MachineProbe for CallInjector {
                 }
             } else if self.return_address == Some(thread.rip) {
                 if std::mem::take(&mut self.is_executing) {
-                    (self.request, self.result) = (None, Some(thread.regs[RAX]));
+                    self.request = None;
+                    self.result = Some(thread.regs[RAX]);
                 }
                 thread.rip = thread.rip.wrapping_sub(SYSCALL_BYTES);
             }
@@ -168,7 +173,8 @@ impl<'w> GuestCaller<'w> {
 
     pub fn call(&mut self, number: Sysno, arguments: &[u64]) -> io::Result<u64> {
         self.probe.get().request = Some((number, arguments.to_vec()));
-        let (deadline, mut step_ns) = (self.world.now().after(QUERY_TIMEOUT_NS), 10_000);
+        let deadline = self.world.now().after(QUERY_TIMEOUT_NS);
+        let mut step_ns = 10_000;
         while self.world.now() < deadline
             && self.world.status(self.node) == Some(PowerState::Running)
         {
@@ -227,7 +233,8 @@ impl<'w> GuestCaller<'w> {
 
     /// The first bytes of the buffer.
     pub fn get(&mut self, length: u64) -> io::Result<Vec<u8>> {
-        let (buffer, mut bytes) = (self.buffer, vec![0; length.min(BUFFER_BYTES) as usize]);
+        let buffer = self.buffer;
+        let mut bytes = vec![0; length.min(BUFFER_BYTES) as usize];
         self.transfer(bytes.len(), |machine, space| {
             machine.read_linear(space, buffer, &mut bytes)
         })?;
@@ -346,7 +353,8 @@ impl<'w> GuestCaller<'w> {
     /// Replaces the process with a program, whose path is the first argument.
     pub fn execute(mut self, arguments: &[&str], env: &[&str]) -> io::Result<()> {
         let texts_at = self.buffer + 8 * (arguments.len() + env.len() + 2) as u64;
-        let (mut pointers, mut texts) = (Vec::new(), Vec::new());
+        let mut pointers = Vec::new();
+        let mut texts = Vec::new();
         for list in [arguments, env] {
             for text in list {
                 pointers.extend((texts_at + texts.len() as u64).to_le_bytes());

@@ -95,7 +95,8 @@ impl StoreWorkload<'_> {
 
     /// The test without its files and requests.
     fn test(&self, filesystem: (&'static str, String)) -> NativeTest {
-        let (settings, mut test) = (&self.settings, NativeTest::default());
+        let settings = &self.settings;
+        let mut test = NativeTest::default();
         for key in ["setup", "run", "check"] {
             test.steps
                 .extend(settings[key].as_str().map(|it| (key, it.to_owned())));
@@ -185,8 +186,9 @@ fn exit_code_of_trial(
     node: usize,
     output: &mut String,
 ) -> io::Result<Option<u8>> {
-    let (deadline, start, mut console) =
-        (world.now().after(TRIAL_NS), world.executed(), Vec::new());
+    let deadline = world.now().after(TRIAL_NS);
+    let start = world.executed();
+    let mut console = Vec::new();
     while world.now() < deadline && world.executed() - start < TRIAL_INSTRUCTIONS {
         world
             .step(world.now().after(10_000_000))
@@ -388,7 +390,8 @@ impl DebugSession<'_> {
         script: &str,
         tools: &TrialTools,
     ) -> bool {
-        let (busybox, node) = (format!("{TRIAL_DIRECTORY}/busybox"), store.node);
+        let busybox = format!("{TRIAL_DIRECTORY}/busybox");
+        let node = store.node;
         let path = store.guest.env.get("PATH").map_or(
             "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             |it| it,
@@ -427,9 +430,11 @@ impl DebugSession<'_> {
         });
         let code = code.inspect_err(|error| tracing::warn!(%error, "no trial"));
         // The script of an adapter has a check of its own.
-        let symptom = self
-            .last_words_of_failure()
-            .filter(|_| store.settings["check"].is_string());
+        let symptom = if store.settings["check"].is_string() {
+            self.last_words_of_failure()
+        } else {
+            None
+        };
         code.is_ok_and(|code| code == Some(1))
             && symptom.is_none_or(|it| shows_symptom(&output, &it))
     }
@@ -441,7 +446,10 @@ impl DebugSession<'_> {
         tools: Option<&TrialTools>,
     ) -> Result<Option<NativeScript>, DebugError> {
         let attempts = self.store_attempts();
-        let Some(first) = attempts.first().filter(|_| !self.outcome.faults.is_empty()) else {
+        if self.outcome.faults.is_empty() {
+            return Ok(None);
+        }
+        let Some(first) = attempts.first() else {
             return Ok(None);
         };
         let test = self.native_test(store, first)?;

@@ -53,7 +53,9 @@ impl MachineProbe for CallLog {
 
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
         let identity = &thread.identity;
-        if let Some(number) = call_number(thread).filter(|_| self.0.len() < MAX_CALLS) {
+        if let Some(number) = call_number(thread)
+            && self.0.len() < MAX_CALLS
+        {
             let call = identity.call.as_ref();
             self.0.push(LoggedCall {
                 number,
@@ -93,7 +95,8 @@ impl CallLog {
     /// The last call at `site`, as strace would count it.
     pub fn native_call(&self, site: u32, is_after: bool) -> Option<NativeCall> {
         let last = self.0.iter().rposition(|it| it.site == Some(site))?;
-        let (hit, path) = (&self.0[last], self.0[last].file.as_ref()?);
+        let hit = &self.0[last];
+        let path = self.0[last].file.as_ref()?;
         let file = name_pattern(path);
         let pattern = glob::Pattern::new(&file).ok()?;
         let same = self.0[..=last].iter().filter(|it| it.number == hit.number);
@@ -132,7 +135,8 @@ pub(super) struct AdapterRequestLog {
 impl MachineProbe for AdapterRequestLog {
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
         let [file, buffer, ..] = ARGUMENTS.map(|register| thread.regs[register]);
-        let (id, result) = (thread.identity.thread, thread.regs[RAX]);
+        let id = thread.identity.thread;
+        let result = thread.regs[RAX];
         if call_number(thread) == Some(Sysno::write)
             && file > 2
             && &*thread.identity.program == DRIVER_PROGRAM

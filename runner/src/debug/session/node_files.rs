@@ -58,10 +58,8 @@ impl GuestCaller<'_> {
     /// Opens a path, and repeats `read` or `getdents64` until the end.
     fn read_all(&mut self, path: &Path, number: Sysno) -> io::Result<Vec<u8>> {
         let path = self.put_path(bytes_of(path))?;
-        let (file, mut all) = (
-            self.call(Sysno::open, &[path, libc::O_NONBLOCK as u64])?,
-            Vec::new(),
-        );
+        let file = self.call(Sysno::open, &[path, libc::O_NONBLOCK as u64])?;
+        let mut all = Vec::new();
         loop {
             let part = self.fill(number, file)?;
             if part.is_empty() {
@@ -88,7 +86,8 @@ impl NodeFileSystem for GuestCaller<'_> {
     }
 
     fn names(&mut self, path: &Path) -> io::Result<Vec<Vec<u8>>> {
-        let (entries, mut names) = (self.read_all(path, Sysno::getdents64)?, Vec::new());
+        let entries = self.read_all(path, Sysno::getdents64)?;
+        let mut names = Vec::new();
         let mut rest = &entries[..];
         // A `linux_dirent64` has its length at offset 16 and its name at 19.
         while let Some(&[low, high]) = rest.get(16..18)
@@ -240,7 +239,8 @@ fn list(files: &mut dyn NodeFileSystem, path: &Path) -> io::Result<DebugOutput> 
     } else {
         vec![path.to_owned()]
     };
-    let (mut out, mut data) = (String::new(), Vec::new());
+    let mut out = String::new();
+    let mut data = Vec::new();
     for path in paths {
         let (mode, bytes) = files.status(&path, false)?;
         let kind = match mode & libc::S_IFMT {
@@ -249,7 +249,8 @@ fn list(files: &mut dyn NodeFileSystem, path: &Path) -> io::Result<DebugOutput> 
             libc::S_IFLNK => "symlink",
             _ => "special",
         };
-        let (path, mode) = (path.to_string_lossy(), format!("{:04o}", mode & 0o7777));
+        let path = path.to_string_lossy();
+        let mode = format!("{:04o}", mode & 0o7777);
         out += &format!(
             "{kind:<9} {mode} {bytes:>12}  {}\n",
             text::line(&path, usize::MAX)
@@ -264,7 +265,8 @@ fn archive(files: &mut dyn NodeFileSystem, root: &Path) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut pending = std::collections::VecDeque::from(files.children(root)?);
     while let Some(path) = pending.pop_front() {
-        let ((mode, bytes), mut header) = (files.status(&path, false)?, tar::Header::new_gnu());
+        let (mode, bytes) = files.status(&path, false)?;
+        let mut header = tar::Header::new_gnu();
         // Each pending path takes a block. Counting them bounds a damaged directory that contains itself.
         check_size(bytes.saturating_add((archive.get_ref().len() + 512 * pending.len()) as u64))?;
         let name = path.strip_prefix(root).unwrap_or(&path);
@@ -314,7 +316,8 @@ impl DebugSession<'_> {
         path: &Path,
         work: impl Fn(&mut dyn NodeFileSystem, &Path) -> io::Result<T>,
     ) -> Result<T, DebugError> {
-        let (index, path) = (self.node(node)?, &Path::new("/").join(path));
+        let index = self.node(node)?;
+        let path = &Path::new("/").join(path);
         let specs = &self.plan.nodes[index].disks;
         let now_ns = self.timeline.now_ns();
         let restart_ns = self.next_change(

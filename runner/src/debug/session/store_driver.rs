@@ -30,7 +30,9 @@ pub(super) struct StoreAttempt {
 
 /// The files at and below `top`.
 pub(super) fn read_tree(caller: &mut GuestCaller<'_>, top: &Path) -> io::Result<Vec<GuestEntry>> {
-    let (mut entries, mut waiting, mut bytes) = (Vec::new(), vec![PathBuf::from(top)], 0_u64);
+    let mut entries = Vec::new();
+    let mut waiting = vec![PathBuf::from(top)];
+    let mut bytes = 0_u64;
     while let Some(path) = waiting.pop() {
         let stamp = caller.stamp_at(&path, path == top)?;
         bytes = bytes.saturating_add(stamp.size);

@@ -93,18 +93,23 @@ impl MachineProbe for SyncInjector {
             _ => {}
         }
         if thread.is_call {
-            let path = self.paths.last().filter(|_| self.step == SyncStep::Opening);
+            let path = match self.step {
+                SyncStep::Opening => self.paths.last(),
+                _ => None,
+            };
             thread.write = path.map(|path| (self.buffer, [path.as_bytes(), &[0]].concat()));
             return;
         }
         let Some((step, number, arguments)) = self.next(thread.regs[RAX]) else {
-            (self.step, thread.regs) = (SyncStep::Ended, self.interrupted.1);
+            self.step = SyncStep::Ended;
+            thread.regs = self.interrupted.1;
             return;
         };
         for (register, value) in ARGUMENTS.into_iter().zip(arguments) {
             thread.regs[register] = value;
         }
-        (self.step, thread.regs[RAX]) = (step, number as u64);
+        self.step = step;
+        thread.regs[RAX] = number as u64;
         thread.rip = thread.rip.wrapping_sub(SYSCALL_BYTES);
     }
 }

@@ -67,7 +67,8 @@ impl MachineProbe for TracedChanges {
     }
 
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
-        let (call, details) = (thread.identity.call.as_ref(), &thread.identity.details);
+        let call = thread.identity.call.as_ref();
+        let details = &thread.identity.details;
         let Some((kind, path)) =
             call.and_then(|it| Some((it.kind, Path::new(it.file.as_deref()?))))
         else {
@@ -162,10 +163,11 @@ impl TracedChanges {
         let mut removed = before
             .keys()
             .filter(|path| !after.contains_key(*path) && !self.has_named(path));
-        let removal = removed
-            .next()
-            .filter(|_| !self.lacks_sources)
-            .map(|path| (path, "disappeared"));
+        let removal = if self.lacks_sources {
+            None
+        } else {
+            removed.next().map(|path| (path, "disappeared"))
+        };
         let (path, what) = changes.next().or(removal)?;
         Some(format!("`{}` {what}", line(&path.to_string_lossy(), 200)))
     }
@@ -175,10 +177,8 @@ impl TracedChanges {
 fn list_files(caller: &mut GuestCaller<'_>, mounts: &[String]) -> io::Result<Option<FileListing>> {
     // Stop all programs, so that the files belong together. There may be none.
     _ = caller.call(Sysno::kill, &[u64::MAX, libc::SIGSTOP as u64]);
-    let (mut files, mut waiting) = (
-        FileListing::new(),
-        Vec::from_iter(mounts.iter().map(PathBuf::from)),
-    );
+    let mut files = FileListing::new();
+    let mut waiting = Vec::from_iter(mounts.iter().map(PathBuf::from));
     while let Some(path) = waiting.pop() {
         if files.len() == MAX_FILES {
             return Ok(None);

@@ -41,7 +41,7 @@ pub(crate) fn describe(
     // For commands from the host, the description also names mere tools, such as coreutils.
     let names_tools =
         store_settings(plan, "store-commands").is_some_and(|it| it["chroot"].is_string());
-    if let Some(subject) = described_subject(&plan.description).filter(|_| !names_tools) {
+    if !names_tools && let Some(subject) = described_subject(&plan.description) {
         subject.clone_into(&mut context.system);
     }
     context.versions = recording.package_versions();
@@ -78,11 +78,9 @@ fn script(
     let settings = store_settings(plan, guest)?;
     let mut versions = recording.package_versions();
     versions.retain(|it| !it.starts_with("linux-image-"));
-    versions.extend(
-        described_subject(&plan.description)
-            .filter(|_| versions.is_empty())
-            .map(str::to_owned),
-    );
+    if versions.is_empty() {
+        versions.extend(described_subject(&plan.description).map(str::to_owned));
+    }
     let store = StoreWorkload {
         node: plan
             .nodes
@@ -196,7 +194,8 @@ fn history_promise(check: &HistoryCheck) -> String {
 /// How to start each kind of node, and then each client.
 fn steps(plan: &Plan, session: &mut DebugSession<'_>) -> Vec<TriageStep> {
     let guests = |node: &NodeSpec| Vec::from_iter(node.workloads.iter().map(|it| it.guest.clone()));
-    let (mut steps, mut clients) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut clients = Vec::new();
     for nodes in plan
         .nodes
         .chunk_by(|one, other| guests(one) == guests(other))
@@ -357,7 +356,9 @@ fn file_steps(
         let Some(text) = session.read_text(&node.name, &full_path, MAX_FILE_BYTES) else {
             continue;
         };
-        if let Some(directory) = full_path.parent().filter(|_| !settings.is_null()) {
+        if !settings.is_null()
+            && let Some(directory) = full_path.parent()
+        {
             for module in named_modules(&path, &text, &session.children(&node.name, directory)) {
                 if !paths.contains(&module) {
                     paths.push(module);
@@ -391,14 +392,10 @@ fn named_modules(script: &str, text: &str, neighbors: &[PathBuf]) -> Vec<String>
 
 /// The command line of a server on one node, with its variables.
 fn command_line(plan: &Plan, node: &NodeSpec, guest: &str) -> Option<String> {
-    let (spec, process) = (
-        plan.guests.get(guest)?,
-        node.workloads.iter().find(|it| it.guest == guest)?,
-    );
-    let (index, expander) = (
-        plan.nodes.iter().position(|it| it.name == node.name)?,
-        PlaceholderExpander::new(&plan.nodes),
-    );
+    let spec = plan.guests.get(guest)?;
+    let process = node.workloads.iter().find(|it| it.guest == guest)?;
+    let index = plan.nodes.iter().position(|it| it.name == node.name)?;
+    let expander = PlaceholderExpander::new(&plan.nodes);
     let word = |text: &String| {
         let expanded = (!spec.literal).then(|| expander.expand(text, index, Some(guest)).ok());
         shell_line(&[&expanded.flatten().unwrap_or_else(|| text.clone())])

@@ -8,7 +8,8 @@ use crate::plan::workload::IDLE_PROGRAM;
 
 /// The call as a noun, and the word for the moment of the fault.
 fn call_and_moment(call: &Value) -> Option<(String, &'static str)> {
-    let (kind, program) = (call["syscall"].as_str()?, call["program"].as_str()?);
+    let kind = call["syscall"].as_str()?;
+    let program = call["program"].as_str()?;
     let file = call["file"].as_str().unwrap_or("all files");
     let moment = match call["phase"].as_str() {
         _ if kind == "partial-write" => "in the middle of",

@@ -128,7 +128,9 @@ impl BugReport<'_> {
 fn backtrace(session: &mut DebugSession<'_>, finding: &Finding) -> Option<Vec<StackFrame>> {
     let node = finding.moment.node.as_deref()?;
     session.seek_to(finding.moment.vtime_ns).ok()?;
-    session.seek_failing_call(node).ok()?.then_some(())?;
+    if !session.seek_failing_call(node).ok()? {
+        return None;
+    }
     session.stack(node, None).ok()
 }
 
