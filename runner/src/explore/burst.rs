@@ -169,7 +169,8 @@ impl CrashBurst {
                 }
                 BatchOutcome::Shows(found) => {
                     minimized.tried.add(MinimizePass::Burst, found + 1);
-                    (minimized.difference, minimized.complete) = (batch[found].clone(), false);
+                    minimized.difference = batch[found].clone();
+                    minimized.complete = false;
                     break;
                 }
             }
@@ -182,7 +183,8 @@ impl CrashBurst {
     fn candidates(&self, template: &Reproducer) -> impl Iterator<Item = Reproducer> {
         let mut draws = Tape::new(0).stream("burst");
         std::iter::repeat_with(move || {
-            let (first_ns, mut roles) = (draws.range(1, MAX_START_US) * 1_000, self.nodes.clone());
+            let first_ns = draws.range(1, MAX_START_US) * 1_000;
+            let mut roles = self.nodes.clone();
             for last in 1..roles.len() {
                 roles.swap(last, draws.range(0, last as u64) as usize);
             }
@@ -198,7 +200,8 @@ impl CrashBurst {
                     let delay_ns = draws
                         .range(0, scheduled.at_ns.saturating_sub(trigger.at_ns) / 1_000)
                         * 1_000;
-                    let (what, node) = (trigger.signal.clone(), trigger.node.clone());
+                    let what = trigger.signal.clone();
+                    let node = trigger.node.clone();
                     scheduled.cue = Some(ReproducerTrigger {
                         what,
                         node,
@@ -307,10 +310,8 @@ mod tests {
             ScheduledFault::at(ms * MS, InjectedFault::new(kind, "node", &[node]))
         });
         assert!(CrashBurst::before_failure(&faults, 20_000 * MS).is_none());
-        let (burst, mut pairs) = (
-            CrashBurst::before_failure(&faults, 9_500 * MS).unwrap(),
-            BTreeSet::new(),
-        );
+        let burst = CrashBurst::before_failure(&faults, 9_500 * MS).unwrap();
+        let mut pairs = BTreeSet::new();
         for candidate in burst.candidates(&Reproducer::default()).take(100) {
             let [first, second] =
                 <[ScheduledFault; 2]>::try_from(candidate.faults.unwrap()).unwrap();

@@ -89,7 +89,8 @@ pub(super) fn drive_until(
 /// Admits the result of the first planned branch, and records its state hashes in the tree.
 fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTracker<'_, '_>) {
     let branch = &search.planned()[0];
-    let (from, end) = (branch.from, snapshots.end_of(branch));
+    let from = branch.from;
+    let end = snapshots.end_of(branch);
     let is_own_run =
         from == ROOT && branch.own_start.is_none() && branch.tape == search.tree.get(ROOT).tape;
     if is_own_run && result.summary.complete && result.summary.failures.is_empty() {

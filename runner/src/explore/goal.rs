@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn the_earliest_entry_with_a_high_water_mark_wins() {
         for (name, expected) in [("lag (x1000)", 10), ("lag", 20)] {
-            let (value, way) = (name.to_owned(), GoalDirection::Highest);
+            let value = name.to_owned();
+            let way = GoalDirection::Highest;
             let mut feedback = GoalFeedback::new(SearchGoal { value, way });
             let mut state = ObservedState::default();
             state
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn an_entry_with_less_time_left_needs_a_better_value() {
-        let (value, direction) = ("lag".to_owned(), GoalDirection::Highest);
+        let value = "lag".to_owned();
+        let direction = GoalDirection::Highest;
         let mut feedback = GoalFeedback::new(SearchGoal {
             value,
             way: direction,

@@ -314,14 +314,13 @@ impl<'a, E> Minimizer<'a, E> {
     fn remove_whole_actions(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let name = |it: &ScheduledFault| it.fault.action_name().map(str::to_owned);
         let names = BTreeSet::from_iter(from.faults.iter().flatten().filter_map(name));
+        if names.is_empty() {
+            return Ok(from);
+        }
         let all = Vec::from_iter(names.into_iter().map(Some));
         let each = all.iter().map(|name| vec![name.clone()]);
         let mut best = from;
-        for removed in [all.clone(), vec![None]]
-            .into_iter()
-            .chain(each)
-            .filter(|_| !all.is_empty())
-        {
+        for removed in [all.clone(), vec![None]].into_iter().chain(each) {
             let mut faults = best.faults.clone().unwrap_or_default();
             if faults
                 .extract_if(.., |it| removed.contains(&name(it)))
@@ -343,9 +342,11 @@ impl<'a, E> Minimizer<'a, E> {
     /// Tries the last few faults alone and at their own times, which suffices for most failures at a call.
     fn keep_last_faults(&mut self, from: &Reproducer) -> Result<Option<Reproducer>, E> {
         let faults = from.faults.as_deref().unwrap_or_default();
-        let suffix = faults
-            .last_chunk::<SUFFIX>()
-            .filter(|_| faults.len() > SUFFIX);
+        let suffix = if faults.len() > SUFFIX {
+            faults.last_chunk::<SUFFIX>()
+        } else {
+            None
+        };
         self.first_failing(
             MinimizePass::Sample,
             &with_faults(from, suffix.iter().map(|last| last.to_vec())),
@@ -400,7 +401,8 @@ impl<'a, E> Minimizer<'a, E> {
         mut faults: Vec<ScheduledFault>,
         may_fork: bool,
     ) -> Reproducer {
-        let (mut original_ns, mut now_ns) = (0, 0);
+        let mut original_ns = 0;
+        let mut now_ns = 0;
         for scheduled in &mut faults {
             let gap_ns = scheduled.at_ns.saturating_sub(original_ns);
             original_ns = scheduled.at_ns;
@@ -416,7 +418,7 @@ impl<'a, E> Minimizer<'a, E> {
             faults: seed,
             inputs: seed,
             schedule: seed,
-            bursts: base.bursts().filter(|_| may_fork),
+            bursts: if may_fork { base.bursts() } else { None },
             ..ForkSpec::default()
         };
         Reproducer {
@@ -531,7 +533,7 @@ fn without_each(base: &Reproducer) -> Vec<Reproducer> {
 
 /// Lets `seed` take over at `at_ns`.
 fn reseeded(mut run: Reproducer, at_ns: u64, seed: u64) -> Reproducer {
-    let bursts = run.bursts().filter(|_| at_ns == 0);
+    let bursts = if at_ns == 0 { run.bursts() } else { None };
     run.forks.retain(|fork| fork.at_ns < at_ns);
     run.forks.push(ForkSpec {
         at_ns,

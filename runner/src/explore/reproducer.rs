@@ -91,7 +91,8 @@ impl ScheduledFault {
             if event.vtime_ns < ready_ns {
                 continue;
             }
-            let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
+            let fault = &record.fault;
+            let at_ns = event.vtime_ns.saturating_sub(ready_ns);
             let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
                 "throttle" if has_source(fault, ENVIRONMENT) => true,
                 _ => has_source(fault, SEQUENCE) && !fault.details.named.contains_key("writes"),

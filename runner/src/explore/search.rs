@@ -409,8 +409,9 @@ impl Search {
     ) {
         let inside = self.tree.get(branch.from).at_ns.saturating_add(1)..summary.at_ns;
         for peak in peaks.iter().filter(|peak| inside.contains(&peak.at_ns)) {
-            let (at_ns, left, mut own) =
-                (peak.at_ns, self.time_left(peak.at_ns), Novelty::default());
+            let at_ns = peak.at_ns;
+            let left = self.time_left(peak.at_ns);
+            let mut own = Novelty::default();
             let part = BranchSummary {
                 at_ns,
                 sights: peak.state.clone(),
@@ -456,7 +457,8 @@ impl Search {
 
     /// Adds a branch to the statistics.
     fn record_stats(&mut self, branch: &PlannedBranch, summary: &BranchSummary, novelty: Novelty) {
-        let (round, failed) = (&mut self.round, !summary.failures.is_empty());
+        let round = &mut self.round;
+        let failed = !summary.failures.is_empty();
         self.branches += 1;
         round.instructions = round.instructions.saturating_add(summary.instructions);
         round.virtual_ns = round.virtual_ns.saturating_add(

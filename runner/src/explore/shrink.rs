@@ -45,7 +45,8 @@ pub(super) fn plainer_triggers(base: &Reproducer, index: usize) -> Vec<Reproduce
         scheduled.at_ns = nth.map_or(scheduled.at_ns, |_| 0);
         Some(candidate)
     };
-    let counted = (1..=MAX_NTH).filter(|_| index == 0).map(Some);
+    let last_nth = if index == 0 { MAX_NTH } else { 0 };
+    let counted = (1..=last_nth).map(Some);
     counted.chain([None]).filter_map(variant).collect()
 }
 
@@ -77,13 +78,12 @@ fn with_fewer_targets(scheduled: &ScheduledFault) -> impl Iterator<Item = Schedu
     // A partition is specified by its sides, not by its targets.
     let has_sides = scheduled.fault.details.named.contains_key("sides");
     let count = scheduled.fault.affected_nodes.len();
-    (0..count)
-        .filter(move |_| count > 1 && !has_sides)
-        .map(|node| {
-            let mut fewer = scheduled.clone();
-            fewer.fault.affected_nodes.remove(node);
-            fewer
-        })
+    let removable = if count > 1 && !has_sides { count } else { 0 };
+    (0..removable).map(|node| {
+        let mut fewer = scheduled.clone();
+        fewer.fault.affected_nodes.remove(node);
+        fewer
+    })
 }
 
 fn shorter(scheduled: &ScheduledFault) -> impl Iterator<Item = ScheduledFault> {

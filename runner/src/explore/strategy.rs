@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_strategy_reseeds_only_its_topics() {
-        let (tape, mut draws) = (Tape::new(7), Tape::new(1).stream("draws"));
+        let tape = Tape::new(7);
+        let mut draws = Tape::new(1).stream("draws");
         let changed = Strategy::Inputs.mutate(&tape, &mut draws);
         for topic in StreamTopic::ALL {
             let differs = changed.seed_of(topic) != tape.seed_of(topic);

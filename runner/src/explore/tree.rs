@@ -188,7 +188,8 @@ impl SearchTree {
             (seed != node.tape.seed_of(topic)).then_some(seed)
         };
         let schedule = Some(tape.schedule()).filter(|now| *now != node.tape.schedule());
-        let (hints, before) = (tape.hints(), node.tape.hints());
+        let hints = tape.hints();
+        let before = node.tape.hints();
         let fork = ForkSpec {
             at_ns: node.at_ns - self.get(ROOT).at_ns,
             faults: new_seed(StreamTopic::Faults),

@@ -41,10 +41,11 @@ impl EpochId {
     /// has equally many readers.
     pub fn sources(self, spec: IslandSpec) -> impl Iterator<Item = Self> {
         let others = spec.count - 1;
-        let epoch = self
-            .epoch
-            .checked_sub(EXCHANGE_LAG)
-            .filter(|_| spec.exchange);
+        let epoch = if spec.exchange {
+            self.epoch.checked_sub(EXCHANGE_LAG)
+        } else {
+            None
+        };
         epoch.into_iter().flat_map(move |epoch| {
             let stride = 1 + mix(epoch, 0) % (others / SOURCES).max(1);
             (0..SOURCES.min(others)).map(move |source| {
@@ -214,10 +215,12 @@ mod tests {
     #[test]
     fn every_job_runs_once_after_its_inputs_in_any_order_and_across_restarts() {
         for seed in 0..200 {
-            let (spec, epochs) = (spec(2 + seed % 9), 12);
-            let (mut progress, mut done) = (IslandProgress::new(spec, None), BTreeSet::new());
-            let (mut schedule, mut running) =
-                (EpochSchedule::new(progress, epochs, |_| false), Vec::new());
+            let spec = spec(2 + seed % 9);
+            let epochs = 12;
+            let mut progress = IslandProgress::new(spec, None);
+            let mut done = BTreeSet::new();
+            let mut schedule = EpochSchedule::new(progress, epochs, |_| false);
+            let mut running = Vec::new();
             for step in 0..spec.count * epochs {
                 if mix(step, seed).is_multiple_of(20) {
                     schedule = EpochSchedule::new(progress, epochs, |job| done.contains(&job));
@@ -246,7 +249,8 @@ mod tests {
     #[test]
     fn a_straggler_is_no_barrier() {
         let mut schedule = EpochSchedule::new(IslandProgress::new(spec(100), None), 4, |_| false);
-        let (_straggler, mut completed) = (schedule.take(), 0);
+        let _straggler = schedule.take();
+        let mut completed = 0;
         while let Some(job) = schedule.take() {
             schedule.complete(job);
             completed += 1;

@@ -91,7 +91,8 @@ pub fn minimize_frugally<E>(
     };
     // Faults that begin together stay together.
     let groups = Vec::from_iter(faults.chunk_by(|a, b| a.at_ns == b.at_ns));
-    let (mut passing, mut failing, mut best) = (0, groups.len(), None);
+    let (mut passing, mut failing) = (0, groups.len());
+    let mut best = None;
     if let Some(span_ns) = suspected {
         let end = groups.partition_point(|group| group[0].at_ns < span_ns.end);
         let start = groups.partition_point(|group| group[0].at_ns < span_ns.start);
@@ -109,7 +110,10 @@ pub fn minimize_frugally<E>(
     while failing > passing + 1 {
         let middle = passing.midpoint(failing);
         match attempt(MinimizePass::Remove, &groups[..middle].concat())? {
-            Some(shorter) => (failing, best) = (middle, Some(shorter)),
+            Some(shorter) => {
+                failing = middle;
+                best = Some(shorter);
+            }
             None => passing = middle,
         }
     }

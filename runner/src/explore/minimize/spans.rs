@@ -166,14 +166,18 @@ impl<E> Minimizer<'_, E> {
     fn bisect_end(&mut self, from: Reproducer, layout: &DenseLayout) -> Result<Reproducer, E> {
         let times = layout.boundaries(&from);
         let (mut passing, mut failing) = (0, times.len() - 1);
-        let (end_ns, mut best) = (times[failing], None);
+        let end_ns = times[failing];
+        let mut best = None;
         while failing - passing > 1 {
             let middle = passing.midpoint(failing);
             match self.first_failing(
                 MinimizePass::Remove,
                 &layout.without(&from, times[middle]..end_ns),
             )? {
-                Some(shorter) => (failing, best) = (middle, Some(shorter)),
+                Some(shorter) => {
+                    failing = middle;
+                    best = Some(shorter);
+                }
                 None => passing = middle,
             }
         }
@@ -192,7 +196,8 @@ impl<E> Minimizer<'_, E> {
         // The last fault is the one that the failure followed.
         let mut end = layout.boundaries(&best).len().saturating_sub(2);
         while end > 0 {
-            let (times, start) = (layout.boundaries(&best), end.saturating_sub(size));
+            let times = layout.boundaries(&best);
+            let start = end.saturating_sub(size);
             let Some(&end_ns) = times.get(end) else { break };
             let start_ns = if start == 0 { 0 } else { times[start] };
             let mut candidates = layout.without(&best, start_ns..end_ns);

@@ -172,7 +172,8 @@ impl Corpus {
     pub(super) fn record_coverage(&mut self, summary: &BranchSummary) -> Novelty {
         let before = (self.outcomes.len(), self.edges.len());
         self.outcomes.extend(&summary.sights.outcomes);
-        let (mut new_edge, mut hotter_edge) = (None, None);
+        let mut new_edge = None;
+        let mut hotter_edge = None;
         for &EdgeHit { way: edge, times } in &summary.coverage {
             let bucket = times.max(1).ilog2().min(MAX_BUCKET);
             // A lower hit count is not novel, because it depends on where the branch ends.
@@ -234,9 +235,11 @@ impl Corpus {
             (summary.faults, summary.at_ns) < elite.rank()
         });
         let is_elite = better || novelty.outcomes > 0;
-        let edge = novelty
-            .edge
-            .filter(|_| !is_elite && self.frontier.len() < MAX_FRONTIER);
+        let edge = if !is_elite && self.frontier.len() < MAX_FRONTIER {
+            novelty.edge
+        } else {
+            None
+        };
         for goal in &mut self.goals {
             goal.drop_stale_marks(&summary.sights, |elite| elite.at_ns > summary.at_ns);
         }
@@ -282,12 +285,13 @@ impl Corpus {
                     self.cells.insert(cell, elite);
                 }
                 Some(other) => {
-                    let (visits, chosen) =
-                        (other.visits + elite.visits, other.chosen + elite.chosen);
+                    let visits = other.visits + elite.visits;
+                    let chosen = other.chosen + elite.chosen;
                     if elite.rank() < other.rank() {
                         *other = elite;
                     }
-                    (other.visits, other.chosen) = (visits, chosen);
+                    other.visits = visits;
+                    other.chosen = chosen;
                 }
             }
         }

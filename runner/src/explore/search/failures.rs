@@ -160,7 +160,8 @@ impl FailureLog {
                 .for_each(|signature| signature.site = None);
         }
         if exceeds(MAX_GROUPS, &new) {
-            (new.signature, new.behind) = (None, None);
+            new.signature = None;
+            new.behind = None;
             self.is_incomplete = true;
         }
         let index = groups
@@ -277,7 +278,9 @@ impl Search {
         summary: &BranchSummary,
         causes: &BTreeMap<String, ObservedFailure>,
     ) -> FailureNews {
-        let (tree, round, log) = (&self.tree, self.rounds.len() as u64 + 1, &mut self.failures);
+        let tree = &self.tree;
+        let round = self.rounds.len() as u64 + 1;
+        let log = &mut self.failures;
         let witness = |at_ns| {
             let mut witness = Witness::from_branch(branch, tree, at_ns, round);
             witness.end_dense_faults(summary.at_ns.saturating_sub(tree.get(ROOT).at_ns));
@@ -292,7 +295,8 @@ impl Search {
                 .cut_ns
                 .saturating_add(branch.until_ns.saturating_sub(summary.at_ns));
         }
-        let (signatures, mut is_background) = (log.count(), !was_cut && branch.survives_failures);
+        let signatures = log.count();
+        let mut is_background = !was_cut && branch.survives_failures;
         for (property, at_ns) in &summary.failures {
             let witness = witness(*at_ns);
             let found = self.found.entry(property.clone());
@@ -320,7 +324,8 @@ impl Search {
                 log.add(property, group.clone(), |witness| witness) * 2 > self.branches.max(2);
             for symptom in cause.iter().flat_map(|cause| &cause.others) {
                 let mut later = group.clone();
-                (later.timelines[0].continued, later.timelines[0].suspects) = (true, None);
+                later.timelines[0].continued = true;
+                later.timelines[0].suspects = None;
                 later.behind = (later.signature.as_mut())
                     .map(|signature| std::mem::replace(&mut signature.symptom, symptom.clone()));
                 log.add(property, later, |witness| witness);
@@ -339,10 +344,8 @@ impl Search {
         let mut all = Vec::new();
         for (property, groups) in &self.failures.groups {
             for group in groups {
-                let (signature, is_repeat) = (
-                    group.signature.as_ref(),
-                    self.failures.is_repeat(group, groups),
-                );
+                let signature = group.signature.as_ref();
+                let is_repeat = self.failures.is_repeat(group, groups);
                 all.extend(group.timelines.iter().enumerate().map(|(index, timeline)| {
                     let observed = signature.map(|signature| FailureSignature {
                         faults: timeline.faults.clone(),
@@ -428,10 +431,8 @@ mod tests {
                 fault: faults[0].to_owned(),
                 site: site.to_owned(),
             });
-            let (symptom, faults) = (
-                symptom.to_owned(),
-                faults.iter().map(|it| (*it).to_owned()).collect(),
-            );
+            let symptom = symptom.to_owned();
+            let faults = faults.iter().map(|it| (*it).to_owned()).collect();
             summary.failures.insert("history".to_owned(), 50);
             causes.insert(
                 "history".to_owned(),

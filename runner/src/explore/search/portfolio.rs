@@ -323,12 +323,11 @@ impl Portfolio {
             survives_failures: self.survives_failures,
             short: self.short,
             filters: self.filters.clone(),
-            start_crashes: self
-                .start_crashes
-                .iter()
-                .filter(|_| island == 0)
-                .copied()
-                .collect(),
+            start_crashes: if island == 0 {
+                self.start_crashes.clone()
+            } else {
+                VecDeque::new()
+            },
             adds_vcpus: self.adds_vcpus,
             downtime_ns: self.downtime_ns,
             is_single_node: self.is_single_node,
@@ -581,10 +580,8 @@ mod tests {
     fn the_corpus_joins_a_workload_once_a_program_publishes_a_goal() {
         let runs_corpus = |name: &str, explore: &str| {
             let portfolio = portfolio("", &format!("workload set client=redis; explore {explore}"));
-            let (settings, state) = (
-                checkpoint().search.unwrap().settings,
-                ObservedState::default(),
-            );
+            let settings = checkpoint().search.unwrap().settings;
+            let state = ObservedState::default();
             let mut search = Search::with_portfolio(
                 settings,
                 portfolio,

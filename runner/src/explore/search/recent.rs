@@ -69,8 +69,8 @@ impl RecentBranches {
     pub fn draw_pct_pass(&self, draws: &mut Stream) -> Option<(TreeNodeId, u32)> {
         let drawn = self
             .pct_passes
-            .get(draws.below(self.pct_passes.len() as u64) as usize);
-        drawn.copied().filter(|_| draws.below(FIRST_PASS_ODDS) != 0)
+            .get(draws.below(self.pct_passes.len() as u64) as usize)?;
+        (draws.below(FIRST_PASS_ODDS) != 0).then_some(*drawn)
     }
 
     /// Records a branch that had novelty. Only decisions in the topics of `strategies` may be

@@ -153,10 +153,8 @@ impl StageScheduler {
         let Some(index) = self.index_of(branch) else {
             return;
         };
-        let (account, cost) = (
-            &mut self.accounts[index],
-            instructions.saturating_add(BRANCH_OVERHEAD),
-        );
+        let account = &mut self.accounts[index];
+        let cost = instructions.saturating_add(BRANCH_OVERHEAD);
         self.virtual_ns = self.virtual_ns.saturating_add(length_ns);
         account.branches += 1;
         account.cost = account.cost.saturating_add(cost);
@@ -240,7 +238,8 @@ mod tests {
 
     /// The share of 1,000 branches that the first of two stages gets, in percent.
     fn share(weights: [u64; 2], costs: [u64; 2], gains: [BranchYield; 2]) -> u64 {
-        let (mut search, mut draws) = (checkpoint().search.unwrap(), Tape::new(1).stream("draws"));
+        let mut search = checkpoint().search.unwrap();
+        let mut draws = Tape::new(1).stream("draws");
         let mut scheduler = StageScheduler::default();
         scheduler.open(STAGES.into_iter().zip(weights));
         let mut planned = VecDeque::new();

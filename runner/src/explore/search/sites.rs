@@ -89,7 +89,9 @@ impl SiteEntry {
         let is_due =
             self.technique() != SearchTechnique::CrashStates || self.attempts.is_multiple_of(2);
         if let Some((visit, timeline)) = self.successor.take_if(|_| is_due) {
-            (self.visit, self.timeline, self.snapshot) = (visit, timeline, None);
+            self.visit = visit;
+            self.timeline = timeline;
+            self.snapshot = None;
         }
     }
 
@@ -133,7 +135,10 @@ impl SiteEntry {
         let SiteVisit {
             event, transition, ..
         } = &self.visit;
-        let port = event.call.port.filter(|_| transition.is_none())?;
+        if transition.is_some() {
+            return None;
+        }
+        let port = event.call.port?;
         Some((port, event.call.kind, event.phase))
     }
 
@@ -384,7 +389,8 @@ impl SiteTable {
             )
         })?;
         site.advance();
-        let (event, timeline) = (&site.visit.event, self.timelines.get_mut(&site.timeline)?);
+        let event = &site.visit.event;
+        let timeline = self.timelines.get_mut(&site.timeline)?;
         let mut replay_ns = 0;
         let from = *site.snapshot.get_or_insert_with(|| {
             let at_ns = event.time.as_nanos().saturating_sub(ARM_AHEAD_NS);
@@ -508,7 +514,8 @@ impl ObservedTimeline {
     ) -> TreeNodeId {
         let mut index = 0;
         loop {
-            let (parent, start_ns) = (self.snapshots[index], tree.get(self.snapshots[index]).at_ns);
+            let parent = self.snapshots[index];
+            let start_ns = tree.get(self.snapshots[index]).at_ns;
             // Off the grid, a pause is only harmless if the tape changes there, as it does at a probe.
             let next_ns = round_up(start_ns.saturating_add(SNAPSHOT_EVERY_NS), grid_ns);
             if at_ns <= next_ns {
@@ -560,7 +567,8 @@ mod tests {
             serde_json::from_value(visit).unwrap()
         };
         let visits = [visit(1, false), visit(2, true), visit(3, false)];
-        let (mut search, mut table) = (checkpoint().search.unwrap(), SiteTable::default());
+        let mut search = checkpoint().search.unwrap();
+        let mut table = SiteTable::default();
         table.record(0, &search.planned()[0], &visits.each_ref());
         table.count_repeat(visits[2].key());
         let mut draws = Tape::new(1).stream("draws");
@@ -582,7 +590,8 @@ mod tests {
             });
             serde_json::from_value(json!({"probes": 36, "count": 1, "event": event})).unwrap()
         };
-        let (mut search, mut table) = (checkpoint().search.unwrap(), SiteTable::default());
+        let mut search = checkpoint().search.unwrap();
+        let mut table = SiteTable::default();
         let mut draws = Tape::new(1).stream("draws");
         let times = (1..=5).map(|number| {
             table.record(

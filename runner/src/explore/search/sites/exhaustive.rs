@@ -21,10 +21,8 @@ impl Search {
                 .iter()
                 .filter(|branch| branch.site == Some(*key))
                 .count();
-            let (visit, judged) = (
-                &site.visit,
-                u64::from(site.attempts).saturating_sub(planned as u64),
-            );
+            let visit = &site.visit;
+            let judged = u64::from(site.attempts).saturating_sub(planned as u64);
             let judged = judged.min(visit.probes);
             let crashes =
                 judged.min(visit.probes - visit.context.map_or(0, |context| context.errors));

@@ -31,7 +31,8 @@ impl SearchStage for DenseStage {
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
-        let (portfolio, settings) = (&search.portfolio, &search.settings);
+        let portfolio = &search.portfolio;
+        let settings = &search.settings;
         let name = SearchTechnique::Dense.name();
         let planned = search
             .planned

@@ -83,7 +83,8 @@ impl Search {
             root.new_edges = root.new_edges.saturating_add(new_edges);
             return None;
         }
-        (lag.is_growing, lag.has_failed) = (false, usable_end_ns.is_none());
+        lag.is_growing = false;
+        lag.has_failed = usable_end_ns.is_none();
         lag.forks_left = FORKS_PER_STEP * (self.tree.get(branch.from).depth + 1);
         let node = self
             .tree
@@ -120,7 +121,9 @@ impl LagStage {
         if branch.from == ROOT {
             branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
             let mut hints = branch.tape.hints();
-            (hints.dense, hints.bursts, hints.lag) = (true, true, true);
+            hints.dense = true;
+            hints.bursts = true;
+            hints.lag = true;
             hints.quiet_after_ns = Some(MAX_EXTENSION_NS);
             branch.tape.set_hints(hints);
         }
@@ -153,12 +156,14 @@ impl SearchStage for LagStage {
         else {
             return Self::grow(search, branch, draws).into();
         };
-        let (root, settings) = (search.tree.get(from), &search.settings);
+        let root = search.tree.get(from);
+        let settings = &search.settings;
         let faults_ns = root.at_ns - search.tree.get(ROOT).at_ns + FAULTS_NS;
         branch.from = from;
         branch.tape = Strategy::Fresh.mutate(&root.tape, draws);
         let mut hints = branch.tape.hints();
-        (hints.lag, hints.quiet_after_ns) = (false, Some(faults_ns));
+        hints.lag = false;
+        hints.quiet_after_ns = Some(faults_ns);
         branch.tape.set_hints(hints);
         let quiet_ns = settings.end_ns.saturating_sub(settings.quiet_ns);
         branch.until_ns = (root.at_ns + faults_ns).saturating_add(quiet_ns);

@@ -67,7 +67,8 @@ impl SearchStage for ProbeStage {
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
-        let (technique, grid_ns) = (self.technique(), search.settings.grid_ns);
+        let technique = self.technique();
+        let grid_ns = search.settings.grid_ns;
         let probe = search
             .portfolio
             .sites

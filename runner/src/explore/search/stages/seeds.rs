@@ -52,7 +52,8 @@ impl SearchStage for SeedStage {
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
-        let (portfolio, settings) = (&search.portfolio, &search.settings);
+        let portfolio = &search.portfolio;
+        let settings = &search.settings;
         let mut branch = search.whole_run(self.name());
         branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
         branch.is_extra = portfolio.is_exhaustive;

@@ -75,13 +75,11 @@ impl SearchStage for StartStage {
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
-        let (mut start, seeds) = (
-            StartSpec::default(),
-            match self {
-                Self::Crash => SeedStage::Plain,
-                Self::TwoVcpus => SeedStage::Environment,
-            },
-        );
+        let mut start = StartSpec::default();
+        let seeds = match self {
+            Self::Crash => SeedStage::Plain,
+            Self::TwoVcpus => SeedStage::Environment,
+        };
         let mut branch = seeds.plan(search, draws).branch;
         if *self == Self::TwoVcpus {
             start.vcpus = Some(2);
@@ -105,7 +103,8 @@ impl SearchStage for StartStage {
                     .min(search.tree.get(ROOT).at_ns.saturating_add(PROBE_NS));
             }
         }
-        (branch.technique, branch.own_start) = (Some(self.name().to_owned()), Some(start));
+        branch.technique = Some(self.name().to_owned());
+        branch.own_start = Some(start);
         branch.into()
     }
 
