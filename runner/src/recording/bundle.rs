@@ -293,7 +293,8 @@ impl Bundle {
     /// Bundles `images`. Files that `provenance` attributes to Debian are referenced, and the rest
     /// are embedded.
     pub fn build(images: &[NodeImage], provenance: &Provenance) -> Result<Self, BundleError> {
-        let (mut manifest, mut blobs) = (BundleManifest::default(), BlobTable::default());
+        let mut manifest = BundleManifest::default();
+        let mut blobs = BlobTable::default();
         for image in images {
             let mut known = |bytes: &Arc<[u8]>, hash: &str| {
                 blobs.add_with_key(hash.to_owned(), bytes.len() as u64, || Arc::clone(bytes))
@@ -341,7 +342,8 @@ impl Bundle {
         }
         let payload = payload::compress(&blobs.all, &dictionary)?;
         manifest.blobs = blobs.all.iter().map(|blob| blob.len() as u64).collect();
-        (manifest.payload, manifest.payload_bytes) = (hash(&payload), payload.len() as u64);
+        manifest.payload = hash(&payload);
+        manifest.payload_bytes = payload.len() as u64;
         let payload = payload.into();
         Ok(Self { manifest, payload })
     }

@@ -45,7 +45,8 @@ pub use crate::compat::recording::*;
 /// Resolves a path that was recorded relative to `dir`. Prefers the current directory if the file
 /// exists there, as it does after the project has been moved.
 pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
-    let (name, there) = (name.as_ref(), dir.join(&name));
+    let name = name.as_ref();
+    let there = dir.join(name);
     match !name.exists() && there.exists() {
         true => there,
         false => name.into(),
@@ -267,7 +268,10 @@ impl Recording {
 
     /// The bundle, if the recording has one and its payload is loaded.
     pub(crate) fn bundle(&self) -> Option<Bundle> {
-        let manifest = self.bundle.clone().filter(|_| !self.payload.is_empty())?;
+        if self.payload.is_empty() {
+            return None;
+        }
+        let manifest = self.bundle.clone()?;
         let payload = Arc::clone(&self.payload);
         Some(Bundle { manifest, payload })
     }
