@@ -8,15 +8,14 @@ use std::{env, fs, io};
 /// Sets `variable` to a hash of the package's version and of `parts`, which are files or directories relative
 /// to the package. The script runs again when one of the hashed files changes.
 pub fn export(variable: &str, parts: &[&str]) {
-    let value = |name| env::var_os(name).expect("cargo sets this variable");
-    // Several checkouts may share one target directory.
-    println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     let mut hasher = DefaultHasher::new();
-    value("CARGO_PKG_VERSION").hash(&mut hasher);
+    let version = env::var_os("CARGO_PKG_VERSION").expect("cargo sets this variable");
+    version.hash(&mut hasher);
     for part in parts {
-        let path = Path::new(&value("CARGO_MANIFEST_DIR")).join(part);
+        // The script runs in the package. With absolute paths, a clone elsewhere could not reuse the build.
+        let path = Path::new(part);
         // Skipping a path would let two different builds share cached boots and snapshots.
-        if let Err(error) = feed(&path, &mut hasher) {
+        if let Err(error) = feed(path, &mut hasher) {
             println!("cargo::error=cannot hash {}: {error}", path.display());
         }
     }

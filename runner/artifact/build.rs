@@ -50,11 +50,10 @@ fn main() {
         .ancestors()
         .nth(2)
         .expect("the package is inside the workspace");
-    // Several checkouts may share one target directory.
-    println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
+    // No output names the checkout's path, so that a clone elsewhere can reuse the build.
     println!("cargo::rerun-if-changed=src/guest/recipe.rs");
     for part in PARTS.iter().chain(DEFERRED_PARTS).chain([&RELEASED]) {
-        println!("cargo::rerun-if-changed={}", root.join(part).display());
+        println!("cargo::rerun-if-changed=../../{part}");
     }
     println!("cargo::rerun-if-env-changed=CHAOSRUN_INIT");
     let out = PathBuf::from(variable("OUT_DIR"));
@@ -83,7 +82,7 @@ fn main() {
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
     let sources = embedded(root, PARTS.iter().chain(DEFERRED_PARTS).copied());
     fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
-    fs::write(out.join("released.rs"), released(root)).expect("OUT_DIR can be written");
+    fs::write(out.join("released.rs"), released(root, &out)).expect("OUT_DIR can be written");
 }
 
 /// The target directory of the embedded programs. It is beside `OUT_DIR`'s profile, so that clippy and other
@@ -95,11 +94,14 @@ fn guest_target(out: &Path) -> PathBuf {
 }
 
 /// A Rust expression that lists the contents of the released models' archives, starting with model 1.
-fn released(root: &Path) -> String {
+fn released(root: &Path, out: &Path) -> String {
     let paths = (1..).map(|model| root.join(format!("{RELEASED}/model-{model}.tar.zst")));
-    let entries = paths
-        .take_while(|path| path.is_file())
-        .map(|path| format!("include_bytes!({path:?}),\n"));
+    let entries = paths.take_while(|path| path.is_file()).map(|path| {
+        let copy = out.join(path.file_name().expect("the path names a file"));
+        let archive = fs::read(&path).expect("the archive is readable");
+        fs::write(&copy, archive).expect("OUT_DIR can be written");
+        format!("include_bytes!({copy:?}),\n")
+    });
     format!("&[\n{}]", entries.collect::<String>())
 }
 
@@ -133,7 +135,8 @@ fn embedded<'a>(root: &Path, parts: impl Iterator<Item = &'a str>) -> String {
     let files = files(parts.map(|part| root.join(part)).collect());
     let entries = files.iter().map(|path| {
         let place = path.strip_prefix(root).expect("the file is below the root");
-        format!("({place:?}, include_str!({path:?})),\n")
+        let text = fs::read_to_string(path).expect("the source is text");
+        format!("({place:?}, {text:?}),\n")
     });
     format!("&[\n{}]", entries.collect::<String>())
 }
