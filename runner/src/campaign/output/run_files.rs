@@ -103,7 +103,7 @@ impl OutputDir {
             outcome.events.iter().for_each(|event| timeline.add(event));
             for file in capture_names(plan) {
                 let traffic = File::open(self.dir.join(file))?;
-                timeline.add_traffic(traffic).map_err(io::Error::other)?;
+                timeline.add_messages(traffic).map_err(io::Error::other)?;
             }
             timeline.write_trace(BufWriter::new(File::create(path)?))
         });

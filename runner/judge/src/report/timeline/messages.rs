@@ -38,6 +38,13 @@ pub(super) struct NodeMessage {
     pub text: usize,
 }
 
+/// What is taken from the frames of a capture.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FrameUse {
+    Messages,
+    MessagesAndRequests,
+}
+
 impl RunTimeline {
     /// Adds the messages in a pcapng file written by chaosrun. Bare TCP ACKs, ARP and ICMPv6 are
     /// skipped. If there are too many messages, those closest to a failure or to the end are kept.
@@ -45,9 +52,15 @@ impl RunTimeline {
     /// # Errors
     /// Fails if the file is corrupt. Messages before the corruption are kept.
     pub fn add_traffic(&mut self, file: impl Read) -> Result<(), TrafficError> {
-        let result = self.add_frames(file);
+        let result = self.add_frames(file, FrameUse::MessagesAndRequests);
         self.requests.end_capture();
         result
+    }
+
+    /// Like [`Self::add_traffic`], but faster, because it decodes no requests. A trace does not show them.
+    #[doc(hidden)]
+    pub fn add_messages(&mut self, file: impl Read) -> Result<(), TrafficError> {
+        self.add_frames(file, FrameUse::Messages)
     }
 
     /// Adds a frame that arrives at once to the list of requests, for the fuzz target.
@@ -56,13 +69,13 @@ impl RunTimeline {
         self.requests.add_frame(at, from, Some(at), frame);
     }
 
-    fn add_frames(&mut self, file: impl Read) -> Result<(), TrafficError> {
+    fn add_frames(&mut self, file: impl Read, purpose: FrameUse) -> Result<(), TrafficError> {
         let failed = |error: &dyn std::fmt::Display| TrafficError(error.to_string());
         let mut reader = PcapNgReader::new(file).map_err(|error| failed(&error))?;
         while let Some(block) = reader.next_block() {
             let (block, state) = block.map_err(|error| failed(&error))?;
             if let Block::EnhancedPacket(packet) = block {
-                self.add_frame(&packet, state);
+                self.add_frame(&packet, state, purpose);
             }
             if self.messages.len() >= 2 * MAX_MESSAGES {
                 self.truncate_messages(MAX_MESSAGES);
@@ -71,7 +84,12 @@ impl RunTimeline {
         Ok(())
     }
 
-    fn add_frame(&mut self, packet: &EnhancedPacketBlock<'_>, state: &PcapNgState) {
+    fn add_frame(
+        &mut self,
+        packet: &EnhancedPacketBlock<'_>,
+        state: &PcapNgState,
+        purpose: FrameUse,
+    ) {
         let node = |interface: u32| self.node_of(interface, state);
         let Some(from) = node(packet.interface_id) else {
             return;
@@ -93,15 +111,19 @@ impl RunTimeline {
         });
         let copies: Vec<(usize, Option<u64>)> = copies.collect();
         let at = u64::try_from(packet.timestamp.as_nanos()).unwrap_or(u64::MAX);
-        let arrives = copies.iter().filter_map(|(_, arrives)| *arrives).min();
-        self.requests.add_frame(at, from, arrives, &packet.data);
+        if purpose == FrameUse::MessagesAndRequests {
+            let arrives = copies.iter().filter_map(|(_, arrives)| *arrives).min();
+            self.requests.add_frame(at, from, arrives, &packet.data);
+        }
         if copies.is_empty() {
             return;
         }
         let Some(about) = describe_frame(&packet.data) else {
             return;
         };
-        let text = self.intern_text(&about);
+        // The description has no text of a guest, so it needs no sanitizing.
+        let next = self.texts.len();
+        let text = *self.texts.entry(about).or_insert(next);
         self.messages
             .extend(copies.into_iter().map(|(to, arrives)| NodeMessage {
                 at,

@@ -4,11 +4,10 @@
 //! with threads for its state, its messages and each category of event. Faults are async spans,
 //! published values are counters, and messages are flows between nodes.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{KINDS, MarkKind, RunTimeline};
 use crate::outcome::text;
@@ -152,43 +151,47 @@ impl RunTimeline {
         Ok(())
     }
 
-    /// Writes each message as 1 ns send and receive spans, joined by a flow.
+    /// Writes each message as 1 ns send and receive spans, joined by a flow. These are most of a trace's
+    /// events, so their strings are encoded only once.
     fn flows<W: Write>(&self, trace: &mut TraceWriter<W>, texts: &[&str]) -> io::Result<()> {
-        #[derive(Serialize)]
-        struct Span<'a> {
-            dur: f64,
-            args: BTreeMap<&'a str, &'a str>,
-        }
-        #[derive(Serialize)]
-        struct Flow {
-            cat: &'static str,
-            id: usize,
-            bp: &'static str,
-        }
+        let encode = |text: &str| Value::from(text).to_string();
+        let texts = Vec::from_iter(texts.iter().map(|text| encode(text)));
+        let nodes = Vec::from_iter(self.nodes.iter().map(|node| encode(node)));
         for (id, message) in self.messages.iter().enumerate() {
-            let text = texts[message.text];
-            let ends = [
-                Some((message.at, message.from)),
-                message.arrives.map(|at| (at, message.to)),
-            ];
-            let other = [message.to, message.from].map(|node| self.nodes[node].as_str());
-            let labels = match message.arrives {
-                Some(_) => ["to", "from"],
-                None => ["lost on the way to", ""],
+            let name = &texts[message.text];
+            let mut add_end = |node: usize,
+                               at: u64,
+                               label: &str,
+                               peer: usize,
+                               flow: Option<char>| {
+                let (pid, tid) = thread(process(Some(node)), TraceThread::Messages);
+                let place = format!(
+                    r#""pid":{pid},"tid":{tid},"ts":{}.{:03}"#,
+                    at / 1000,
+                    at % 1000
+                );
+                let peer = &nodes[peer];
+                trace.add_encoded(&format!(
+                    r#"{{"ph":"X",{place},"name":{name},"dur":0.001,"args":{{"{label}":{peer}}}}}"#
+                ))?;
+                flow.map_or(Ok(()), |phase| {
+                    trace.add_encoded(&format!(
+                        r#"{{"ph":"{phase}",{place},"name":"message","cat":"message","id":{id},"bp":"e"}}"#
+                    ))
+                })
             };
-            for (side, end) in ends.into_iter().enumerate() {
-                let Some((at, node)) = end else { continue };
-                let thread = thread(process(Some(node)), TraceThread::Messages);
-                let args = BTreeMap::from([(labels[side], other[side])]);
-                trace.add("X", thread, at, text, Span { dur: 0.001, args })?;
-                if message.arrives.is_some() {
-                    let binds = Flow {
-                        cat: "message",
-                        id,
-                        bp: "e",
-                    };
-                    trace.add(["s", "f"][side], thread, at, "message", binds)?;
+            match message.arrives {
+                Some(arrives) => {
+                    add_end(message.from, message.at, "to", message.to, Some('s'))?;
+                    add_end(message.to, arrives, "from", message.from, Some('f'))?;
                 }
+                None => add_end(
+                    message.from,
+                    message.at,
+                    "lost on the way to",
+                    message.to,
+                    None,
+                )?,
             }
         }
         Ok(())
@@ -259,14 +262,18 @@ impl<W: Write> TraceWriter<W> {
             name,
             more,
         };
+        self.add_encoded(&serde_json::to_string(&event)?)
+    }
+
+    /// Writes an event that is already JSON.
+    fn add_encoded(&mut self, event: &str) -> io::Result<()> {
         let between = if std::mem::take(&mut self.first) {
             "\n"
         } else {
             ",\n"
         };
         self.out.write_all(between.as_bytes())?;
-        serde_json::to_writer(&mut self.out, &event)?;
-        Ok(())
+        self.out.write_all(event.as_bytes())
     }
 
     fn end(mut self) -> io::Result<()> {
@@ -277,7 +284,7 @@ impl<W: Write> TraceWriter<W> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use std::collections::BTreeMap;
 
     use super::super::messages::NodeMessage;
     use super::*;
