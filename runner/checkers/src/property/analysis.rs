@@ -213,7 +213,7 @@ impl<A: HistoryAnalysis> Checker for HistoryChecker<A> {
             .first()
             .is_some_and(|first| !first.proof.is_empty())
         {
-            anomalies.sort_by_key(|anomaly| anomaly.name != "lost");
+            anomalies.sort_by_cached_key(|anomaly| anomaly.name != "lost");
         }
         self.findings.violated_levels = last.violated_levels;
         let result = match (self.findings.anomalies.first(), unusable.or(last.undecided)) {

@@ -135,7 +135,7 @@ pub fn simulated(model: HistoryModel, count: usize, open: u64, seed: u64) -> Vec
         }
         planned.push((effect, op));
     }
-    planned.sort_by_key(|(effect, op)| (*effect, op.invoked));
+    planned.sort_by_cached_key(|(effect, op)| (*effect, op.invoked));
     let mut state = Vec::new();
     for (_, op) in &mut planned {
         if op.outcome == OperationOutcome::Unknown && rng.below(2) == 0 {
@@ -144,7 +144,7 @@ pub fn simulated(model: HistoryModel, count: usize, open: u64, seed: u64) -> Vec
         state = execute(model, &state, op);
     }
     let mut ops: Vec<ClientOperation> = planned.into_iter().map(|(_, op)| op).collect();
-    ops.sort_by_key(|op| op.invoked);
+    ops.sort_by_cached_key(|op| op.invoked);
     ops
 }
 

@@ -268,7 +268,7 @@ impl CommandRecord {
             .retain(|case| !has_report || in_output > in_reports && has_failed(case));
         all.append(&mut printed.cases);
         // Of cases with one name, and of too many, the failures count.
-        all.sort_by_key(|case| std::cmp::Reverse(case.outcome));
+        all.sort_by_cached_key(|case| std::cmp::Reverse(case.outcome));
         let mut cases = BTreeMap::new();
         for case in all {
             if cases.len() == MAX_CASES {

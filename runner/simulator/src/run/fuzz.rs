@@ -76,6 +76,8 @@ pub fn run_without_machines(
 }
 
 /// Splits a stored run into its event log, as JSON, and the state of its machines.
+// Inlined, so that only the fuzzer compiles the JSON form of the log.
+#[inline]
 pub fn split_stored_run(stored: &[u8]) -> Result<(String, Vec<u8>), Box<dyn Error>> {
     let mut rest = &zstd::decode_all(stored)?[..];
     Ok((
@@ -85,6 +87,7 @@ pub fn split_stored_run(stored: &[u8]) -> Result<(String, Vec<u8>), Box<dyn Erro
 }
 
 /// The inverse of [`split_stored_run`].
+#[inline]
 pub fn join_stored_run(log: &str, machines: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
     let log = postcard::to_allocvec(&serde_json::from_str::<EventLog>(log)?)?;
     let length = (log.len() as u64).to_le_bytes();

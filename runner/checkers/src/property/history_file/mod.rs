@@ -262,7 +262,7 @@ impl HistoryFile {
 fn order_by_time(records: &mut [FileRecord], has_indices: bool) {
     let has_times = records.iter().all(|record| record.time.is_some());
     match has_times && !has_indices && !records.is_sorted_by_key(|record| record.time) {
-        true => records.sort_by_key(|record| record.time),
+        true => records.sort_by_cached_key(|record| record.time),
         false => records.iter_mut().for_each(|record| record.time = None),
     }
 }

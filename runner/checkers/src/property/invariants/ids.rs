@@ -82,7 +82,7 @@ fn check_exclusion<'a>(
             .unwrap_or(u64::MAX);
         released.min(one.start().saturating_add(lease_ns))
     };
-    acquired.sort_by_key(|one| one.end());
+    acquired.sort_by_cached_key(|one| one.end());
     let mut holder: Option<IndexedOperation<'a>> = None;
     for one in &acquired {
         if let Some(holder) =

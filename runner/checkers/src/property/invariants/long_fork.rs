@@ -41,7 +41,7 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
     }
     for (keys, reads) in &mut groups {
         object.is_tested |= keys.len() > 1 && reads.len() > 1;
-        reads.sort_by_key(|(seen, _)| seen.len());
+        reads.sort_by_cached_key(|(seen, _)| seen.len());
         for pair in reads.windows(2) {
             let only_in = |at: usize| {
                 pair[at]

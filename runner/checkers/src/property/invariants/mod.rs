@@ -265,7 +265,7 @@ fn find_decrease<'a>(
     numbered: &[(IndexedOperation<'a>, i128)],
 ) -> Option<[(IndexedOperation<'a>, i128); 2]> {
     let mut by_end = numbered.to_vec();
-    by_end.sort_by_key(|(one, _)| one.end());
+    by_end.sort_by_cached_key(|(one, _)| one.end());
     let mut by_end = by_end.into_iter().peekable();
     let mut highest: Option<(IndexedOperation<'a>, i128)> = None;
     numbered.iter().find_map(|&(later, number)| {

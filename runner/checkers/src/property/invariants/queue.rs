@@ -36,7 +36,7 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
             .push(enqueue);
     }
     let mut deliveries = object.completed(&["dequeue", "drain"]);
-    deliveries.sort_by_key(|delivery| delivery.end());
+    deliveries.sort_by_cached_key(|delivery| delivery.end());
     for delivery in deliveries {
         let values = match (delivery.f.as_str(), &delivery.operation.result) {
             ("drain", _) => delivery.result_list()?,
@@ -70,7 +70,7 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
     let mut undelivered = Vec::new();
     for mut copies in messages.into_values() {
         copies.enqueues.retain(|enqueue| enqueue.is_ok());
-        copies.enqueues.sort_by_key(|enqueue| enqueue.end());
+        copies.enqueues.sort_by_cached_key(|enqueue| enqueue.end());
         undelivered.extend(copies.enqueues.into_iter().skip(copies.deliveries.len()));
     }
     check_losses(object, undelivered)
@@ -95,7 +95,7 @@ fn check_losses(
         return Err(unknown
             .malformed("a drain with an unknown outcome may have taken the undelivered messages"));
     }
-    undelivered.sort_by_key(|enqueue| enqueue.end());
+    undelivered.sort_by_cached_key(|enqueue| enqueue.end());
     let missing = undelivered.partition_point(|enqueue| enqueue.end() < drain.start());
     object.unverified += undelivered.len() - missing;
     // Each dequeue with an unknown outcome may have taken one message.

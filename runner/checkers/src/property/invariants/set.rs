@@ -77,7 +77,7 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
         .into_iter()
         .filter(|(_, one)| one.proof.is_ok())
         .collect();
-    known.sort_by_key(|(_, element)| element.proof.end());
+    known.sort_by_cached_key(|(_, element)| element.proof.end());
     check_presence(object, known, &current_reads);
     Ok(())
 }

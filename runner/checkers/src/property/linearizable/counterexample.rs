@@ -77,7 +77,7 @@ pub fn find(ops: &[RegisterOp], edges: &[HistoryEvent], near: usize) -> Option<C
     if ops.len() > MAX_OPERATIONS {
         return None;
     }
-    ops.sort_by_key(|op| shrinker.begin[*op]);
+    ops.sort_by_cached_key(|op| shrinker.begin[*op]);
     Some(Counterexample {
         ops,
         unexplained,
@@ -379,7 +379,7 @@ impl<'a> HistoryShrinker<'a> {
 
     fn remove_chunks(&mut self, chosen: &mut SubHistory, size: usize) {
         let mut latest: Vec<usize> = chosen.keys().copied().collect();
-        latest.sort_by_key(|op| self.begin[*op]);
+        latest.sort_by_cached_key(|op| self.begin[*op]);
         for piece in latest.chunks(size) {
             if self.steps > STEPS {
                 return;

@@ -47,7 +47,7 @@ pub fn without_counterexample(
     let ended = |other: &usize| operations[*other].returned.is_some();
     let mut before: Vec<usize> = history.kept.iter().copied().filter(ended).collect();
     before.retain(|other| operations[*other].returned < operations[index].returned);
-    before.sort_by_key(|at| operations[*at].returned);
+    before.sort_by_cached_key(|at| operations[*at].returned);
     before.drain(..before.len().saturating_sub(MAX_SHOWN));
     LinearizabilityViolation {
         object: object.to_owned(),
@@ -108,7 +108,7 @@ fn writers(history: &SearchHistory<'_>, part: &counterexample::Counterexample) -
     };
     let all = (0..history.ops.len()).filter(writes);
     let mut all: Vec<usize> = all.map(|at| history.kept[at]).collect();
-    all.sort_by_key(|index| history.operations[*index].invoked);
+    all.sort_by_cached_key(|index| history.operations[*index].invoked);
     all.drain(..all.len().saturating_sub(MAX_SHOWN));
     all
 }

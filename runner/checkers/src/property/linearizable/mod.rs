@@ -222,7 +222,7 @@ impl LinearizableChecker {
                 && let Some(info) = violation.part
             {
                 let mut indices = indices.clone();
-                indices.sort_by_key(|at| operations[*at].invoked);
+                indices.sort_by_cached_key(|at| operations[*at].invoked);
                 let part = HistoryExcerpt {
                     operations: indices
                         .iter()

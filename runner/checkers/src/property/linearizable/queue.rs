@@ -299,9 +299,9 @@ impl EarliestEnd {
 /// Only the one that stays in the queue longest needs to be compared with the current value.
 fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueResult> {
     let mut by_end: Vec<&QueueItem> = items.iter().collect();
-    by_end.sort_by_key(|item| item.enqueue.end);
+    by_end.sort_by_cached_key(|item| item.enqueue.end);
     let mut by_begin: Vec<&QueueItem> = items.iter().collect();
-    by_begin.sort_by_key(|item| item.enqueue.begin);
+    by_begin.sort_by_cached_key(|item| item.enqueue.begin);
     let mut before = by_end.into_iter().peekable();
     let mut longest: Option<&QueueItem> = None;
     for item in by_begin {

@@ -190,7 +190,7 @@ const fn scale(reads: &[WholeSetRead<'_>]) -> u64 {
 /// The earliest distinct time of each read, in the ticks of [`scale`].
 fn earliest_read_times(reads: &[WholeSetRead<'_>]) -> Vec<u64> {
     let mut order: Vec<usize> = (0..reads.len()).collect();
-    order.sort_by_key(|at| (reads[*at].operation.invoked, reads[*at].index));
+    order.sort_by_cached_key(|at| (reads[*at].operation.invoked, reads[*at].index));
     let scale = scale(reads);
     let mut out = vec![0; reads.len()];
     let mut last = 0;
@@ -209,7 +209,7 @@ fn find_incomparable_reads(
     reads: &[WholeSetRead<'_>],
 ) -> Option<LinearizabilityViolation> {
     let mut order: Vec<&WholeSetRead<'_>> = reads.iter().collect();
-    order.sort_by_key(|read| (read.list.len(), read.operation.invoked, read.index));
+    order.sort_by_cached_key(|read| (read.list.len(), read.operation.invoked, read.index));
     let pair = order
         .windows(2)
         .find(|pair| !pair[0].list.is_subset(&pair[1].list))?;

@@ -155,7 +155,7 @@ impl DependencyGraph {
             lone_rw,
         };
         let mut components = traversal.components();
-        components.sort_by_key(|component| (component.len(), component[0]));
+        components.sort_by_cached_key(|component| (component.len(), component[0]));
         let (mut all, mut work) = (Vec::new(), 0);
         for component in &components {
             let first = all.len();
@@ -168,7 +168,7 @@ impl DependencyGraph {
                     );
                 }
             }
-            all[first..].sort_by_key(Vec::len);
+            all[first..].sort_by_cached_key(Vec::len);
         }
         all
     }

@@ -30,7 +30,7 @@ impl<'a> WriteIndex<'a> {
         let mut sources = BTreeMap::new();
         for (txn, transaction) in history.txns.iter().enumerate() {
             let mut writes: Vec<(u32, u32)> = transaction.appends().collect();
-            writes.sort_by_key(|(key, _)| *key);
+            writes.sort_by_cached_key(|(key, _)| *key);
             for of_key in writes.chunk_by(|a, b| a.0 == b.0) {
                 for (index, write) in of_key.iter().enumerate() {
                     let last = index + 1 == of_key.len();

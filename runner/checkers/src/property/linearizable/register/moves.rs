@@ -274,7 +274,7 @@ impl RegisterSearch<'_> {
         let mut best: Vec<(ValueInstance, (EventIndex, usize, ValueInstance))> =
             best.into_iter().collect();
         if self.limits.thrifty && relevant.all {
-            best.sort_by_key(|(name, end)| (*name != IRRELEVANT, *end));
+            best.sort_by_cached_key(|(name, end)| (*name != IRRELEVANT, *end));
             best.truncate(FEW_WRITES);
         }
         for (_, (_, slot, put)) in best {

@@ -189,10 +189,10 @@ impl KnownSites {
             };
             let tries: u64 = sites.iter().map(|(_, site)| site.tries(step)).sum();
             let rank = (tries + 1) * stream.range(1, LUCK) * LUCK / weight;
-            sites.sort_by_key(|(key, site)| (site.tries(step), luck(key)));
+            sites.sort_by_cached_key(|(key, site)| (site.tries(step), luck(key)));
             ranked.push((rank, self.least_tried(&sites)));
         }
-        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.sort_by_cached_key(|(rank, _)| *rank);
         ranked.into_iter().flat_map(|(_, sites)| sites).collect()
     }
 
