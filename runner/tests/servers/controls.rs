@@ -30,6 +30,7 @@ controls! {
     fjall "fjall" { "whole-pages" }
     galera "galera" { "synced-joiner" }
     garage_read_repair "garage-read-repair" { "nearest-replica" }
+    hiqlite "hiqlite" { "restarted-follower", "no-snapshot", "written-header", "whole-record" }
     jammdb "jammdb" { "no-pages" }
     kerberos "kerberos" { "before-promotion" }
     lsm "lsm" { "earlier-sync" }

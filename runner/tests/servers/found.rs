@@ -24,6 +24,12 @@ macro_rules! failures {
 const LOST: &str = "an acknowledged write was lost";
 
 failures! {
+    hiqlite "hiqlite" {
+        "restarted-leader" => "stale read",
+        "old-mapping" => "when Read Logs",
+        "headerless-log" => "File exists",
+        "missing-record" => "non-existent data"
+    }
     seven_zip "7zip" { "7zip" => "the archive is lost" }
     apt "apt" { "apt" => "the mark is lost" }
     beanstalkd "beanstalkd" { "affected" => "job 5 is lost" }
