@@ -162,7 +162,8 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "runner/src",
-        "explore starter input_dir crash_test filter recording export debug dashboard doctor campaign boot cli",
+        "explore starter input_dir crash_test filter recording export debug dashboard doctor campaign boot \
+         cli",
     ),
     (
         "runner/src/campaign",

@@ -225,8 +225,8 @@ fn piped(output: &str, report: Option<&str>) -> (Verdict, BTreeMap<String, Check
     )
 }
 
-/// `runner/checkers/fixtures/test-runners` has what real runners printed and wrote, as `RUNNER-OUTCOME.txt` and
-/// `.xml`.
+/// `runner/checkers/fixtures/test-runners` has what real runners printed and wrote, as `RUNNER-OUTCOME.txt`
+/// and `.xml`.
 #[test]
 fn the_results_of_real_runners_decide_without_an_exit_code() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/test-runners");

@@ -18,7 +18,7 @@ use crate::property::decode::decode;
 use crate::property::exit::loses_memory;
 use crate::property::observation::{
     HistoryStep, HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind,
-    StuckKind,
+    ProcessExitStatus, StuckKind,
 };
 use crate::property::{ATTEMPT_EVENT, MAJORITY_EVENT};
 use crate::run::injector::BURST_PROCESS;
@@ -227,14 +227,7 @@ impl RunController<'_> {
                         process, status, ..
                     } = report
                     {
-                        self.readiness
-                            .on_program_end(self.plan, (node, process), *status);
-                        if self.ready_ns.is_none()
-                            && let Some(warning) =
-                                self.startup.count_failure(node, process, *status)
-                        {
-                            notify_once(warning);
-                        }
+                        self.on_program_end(node, process, *status);
                     }
                     self.on_init_report(node, report);
                     self.startup.on_init_report(node, time, report);
@@ -309,6 +302,16 @@ impl RunController<'_> {
                 }
             }
             Err(error) => self.lost.add(node, 1, &error.to_string()),
+        }
+    }
+
+    fn on_program_end(&mut self, node: usize, program: &str, status: ProcessExitStatus) {
+        self.readiness
+            .on_program_end(self.plan, (node, program), status);
+        if self.ready_ns.is_none()
+            && let Some(warning) = self.startup.count_failure(node, program, status)
+        {
+            notify_once(warning);
         }
     }
 
