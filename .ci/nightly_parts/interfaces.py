@@ -13,10 +13,17 @@ from .common import RELEASES, ROOT, WORK, current, output, release, require, run
 # The crates that all releases agree on. The others changed after the first.
 SDK = ["chaosrun-sdk"]
 
-SIMULATOR_MODULES = "allocator crash_report executor explore guest_exec host_memory replay run".split()
+# The modules that a release had in one crate, by the crate that has them today.
+MOVED_MODULES = {
+    "chaosrun": {
+        "chaosrun-simulator": "allocator crash_report executor guest_exec host_memory replay run".split()
+    },
+    "chaosrun-simulator": {"chaosrun": ["explore"]},
+    "chaosrun-judge": {"chaosrun-checkers": ["property"], "chaosrun-outcome": ["outcome"]},
+}
 FOREIGN_ALIASES = {"run": ["report"], "defect": ["Running"]}
 # A `CheckResult` is a property's entry in the report, before it is given its place there.
-MIRRORS = r" in \S*runner/(language/src/(plan|scenario)/|judge/src/(outcome/|property/check_result\.rs))"
+MIRRORS = r" in \S*runner/(language/src/(plan|scenario)/|\w+/src/(outcome/|property/check_result\.rs))"
 GROWTH = ("constructible_struct_adds_field:", "enum_variant_added:", "enum_struct_variant_field_added:")
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
@@ -139,8 +146,8 @@ def is_compatible(baseline: Any, today: Any) -> bool:
     return ended.returncode == 0 or (bool(failures) and not breaks)
 
 
-def split(baseline: Any) -> Iterator[tuple[str, Any]]:
-    """Divides a release's `chaosrun` among the crates that have its modules today.
+def split(package: str, baseline: Any) -> Iterator[tuple[str, Any]]:
+    """Divides a crate of a release among the crates that have its modules today.
 
     cargo-semver-checks does not follow re-exports of other crates. Each result is valid until the next.
     """
@@ -156,18 +163,21 @@ def split(baseline: Any) -> Iterator[tuple[str, Any]]:
 
     # runner/tests/cli/released_api.rs checks these aliases, which `chaosrun` adds to other crates' items.
     for item in index.values():
-        if "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
+        if package == "chaosrun" and "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
             items = ((child, index[str(child)]) for child in children(item))
             names = ((child, it["name"] or it["inner"].get("use", {}).get("name")) for child, it in items)
             children(item)[:] = [child for child, name in names if name not in FOREIGN_ALIASES[item["name"]]]
 
     root = index[str(baseline["root"])]
-    artifact, simulator = take(root, ["artifact"]), take(root, SIMULATOR_MODULES)
-    yield "chaosrun", baseline
+    artifact = take(root, ["artifact"]) if package == "chaosrun" else []
+    moved = {crate: take(root, names) for crate, names in MOVED_MODULES.get(package, {}).items()}
+    yield package, baseline
 
-    if simulator:
-        root["name"], children(root)[:] = "chaosrun_simulator", simulator
-        yield "chaosrun-simulator", baseline
+    for crate, modules in moved.items():
+        if modules:
+            root["name"] = crate.replace("-", "_")
+            children(root)[:] = modules
+            yield crate, baseline
 
     for module in artifact:
         baseline["root"] = module
@@ -182,7 +192,7 @@ def check_crates(commits: list[str]) -> None:
         manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
         crates = SDK if commit == RELEASES[0] else [name for name in now if f'"{name}"' in manifests]
         for package, whole in rustdoc(sources(commit, WORK / "sources" / commit), crates).items():
-            for name, part in split(whole) if package == "chaosrun" else [(package, whole)]:
+            for name, part in split(package, whole):
                 print(f"=== {name} against {commit}", flush=True)
                 if not is_compatible(part, now[name]):
                     broken.append(f"{name} against {commit}")
