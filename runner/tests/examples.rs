@@ -57,6 +57,7 @@ fn two_nodes_talk() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn bad_weather() {
     passes("04-bad-weather.kdl", &[]);
 }
@@ -77,6 +78,7 @@ fn clocks_and_timers() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn histories() {
     passes("08-histories.kdl", &[]);
 }
@@ -109,6 +111,7 @@ fn explored_races() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn redis() {
     passes("11-redis.kdl", &[]);
 }

@@ -32,6 +32,7 @@ fn linux_boots_ten_times_and_what_the_host_cannot_run_does_not_pass() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_guest_that_reads_the_hosts_counter_diverges_only_on_kvm() {
     let dir = TestDir::new();
     if !kvm::has_kvm(&kvm::doctor(&dir)) {

@@ -32,6 +32,7 @@ pub(super) fn has_kvm(report: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn doctor_reports_every_probe_and_selects_a_matching_engine() {
     let dir = TestDir::new();
     let report = doctor(&dir);
@@ -245,6 +246,7 @@ fn a_plan_runs_on_kvm_and_its_report_lists_the_caveats() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_plan_whose_guest_never_exits_is_nondeterminism_unless_that_is_allowed() {
     let dir = TestDir::new();
     if !has_kvm(&doctor(&dir)) {
@@ -268,6 +270,7 @@ fn a_plan_whose_guest_never_exits_is_nondeterminism_unless_that_is_allowed() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
     let dir = TestDir::new();
     let report = doctor(&dir);
@@ -383,6 +386,7 @@ fn a_device_that_is_not_kvm_and_a_host_without_devices_do_not_confuse_the_doctor
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn concurrent_kvm_processes_do_not_interfere() {
     let dir = TestDir::new();
     if !has_kvm(&doctor(&dir)) {

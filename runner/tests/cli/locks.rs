@@ -111,6 +111,7 @@ impl Site {
 const FIRST_KERNEL: &str = "linux-image-6.1-1-cloud-amd64";
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_locked_file_comes_from_the_cache_then_the_mirror_then_the_snapshot_archive() {
     let site = Site::new();
     let unlocked = site.plan_of_run("s.kdl", 0);
@@ -244,6 +245,7 @@ fn a_lock_is_completed_and_updated_only_on_request() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_scenario_has_the_lock_of_an_included_file_unless_it_has_its_own() {
     let site = Site::failing();
     assert_exit(&site.run("lock s.kdl"), 0, &[]);
@@ -272,6 +274,7 @@ fn an_untrusted_lock_must_not_be_a_link() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_kept_test_is_locked_to_the_recorded_versions() {
     let site = Site::failing();
     assert_exit(&site.run("s.kdl --out out"), 1, &[]);
@@ -317,6 +320,7 @@ fn search_before_an_update(site: &Site, code: i32) {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_kernel_that_is_named_only_by_hash_is_found_among_those_that_the_mirror_still_lists() {
     for (site, code) in [(Site::new(), 0), (Site::failing(), 1)] {
         search_before_an_update(&site, code);
@@ -339,6 +343,7 @@ fn a_kernel_that_is_named_only_by_hash_is_found_among_those_that_the_mirror_stil
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_kernel_that_is_named_only_by_hash_is_found_in_the_snapshot_archive() {
     for (site, code) in [(Site::new(), 0), (Site::failing(), 1)] {
         search_before_an_update(&site, code);

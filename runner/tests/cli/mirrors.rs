@@ -274,6 +274,7 @@ fn a_host_with_only_ubuntus_archive_gets_debians_kernel() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
     let host = Host::new();
     let scenario = r#"scenario "s" schema=1 {

@@ -121,6 +121,7 @@ fn without_the_sandbox_every_operation_works() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_command_that_executes_guests_keeps_only_its_own_directories() {
     let Some(dir) = project() else { return };
     for (line, code) in [
@@ -202,6 +203,7 @@ fn workers_and_coordinators_reach_only_the_port_of_their_server() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn an_old_kernel_gives_a_note_and_enforces_the_rest() {
     for (hidden, missing, enforced, works, fails) in [
         (

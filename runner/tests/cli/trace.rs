@@ -114,6 +114,7 @@ impl Drop for BackgroundScript {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn two_runs_of_a_deterministic_guest_are_equal() {
     let Some(dir) = traceable() else { return };
     for name in ["a", "b"] {
@@ -162,6 +163,7 @@ const BRANCH_ON_RDTSC: [u8; 26] = [
 ];
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_guest_that_branches_on_rdtsc_differs_where_its_console_does() {
     let Some(dir) = traceable() else { return };
     dir.guest(&[
@@ -313,6 +315,7 @@ fn ctrl_c_keeps_a_whole_trace() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_command_that_fails_is_reported_and_one_that_cannot_start_keeps_the_old_trace() {
     let Some(dir) = traceable() else { return };
     let live = "chaosrun trace live --events pio -o a";

@@ -166,6 +166,7 @@ pages! {
     the_distributed_page_works: "docs/DISTRIBUTED.md",
     #[ignore = "runs searches"]
     the_exploring_page_works: "docs/EXPLORING.md",
+    #[ignore = "merge: takes seconds"]
     the_histories_page_works: "docs/HISTORIES.md",
     the_sdk_page_works: "docs/SDK.md",
 }

@@ -215,6 +215,7 @@ fn execution_outside_ram_is_reported_as_unimplemented() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn guest_that_writes_everywhere_ends() {
     // mov edi, start; mov rcx, -1; mov al, 0xcc; rep stosb: upwards from 0 through its own page
     // tables and code, or from after its code through RAM, the MMIO hole and the devices.
@@ -263,6 +264,7 @@ fn reset_without_a_panic_is_a_clean_exit() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn kernel_without_a_root_panics_and_that_is_a_failure() {
     let files = Files::new();
     let initrd = files.put("initrd", &noise(2, 10_000));

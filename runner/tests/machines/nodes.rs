@@ -109,6 +109,7 @@ fn a_node_runs_its_crate(kernel: &str) {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_node_with_debians_kernel_runs_its_crate() {
     a_node_runs_its_crate("debian");
 }

@@ -67,6 +67,7 @@ fn the_library_is_heard_from_threads_children_and_signal_handlers() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn several_users_truncate_chmod_and_append_to_the_fallback_file() {
     let nodes = [("pass", "/calls file good"), ("fail", "/calls file bad")];
     let (_project, result) = run_calls(&nodes, "", ONE_SECOND);

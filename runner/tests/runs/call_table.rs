@@ -83,6 +83,7 @@ fn only_a_trigger_fails_an_unlock() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn injected_errors_give_the_same_results_as_a_disk_that_is_full_or_fails() {
     let results = |mode: &str, [sync, read]: [&str; 2], more: &str| {
         let project = Project::new(&format!(

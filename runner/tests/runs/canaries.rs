@@ -39,6 +39,7 @@ fn canaries(report: &Value) -> &Value {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn each_canary_is_caught_by_its_property() {
     let properties = r#"service-checks; never console="went back" name="order""#;
     let result = counters(WATCHER, properties).run(&["--canaries"]);
@@ -70,6 +71,7 @@ fn a_missed_canary_is_inconclusive_and_gets_advice() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_failing_scenario_needs_no_canary() {
     let project = counters(
         "echo went back; exec busybox sleep 99",

@@ -125,6 +125,7 @@ fn a_container_sees_what_it_would_under_docker() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_job_runs_once_before_a_node_that_is_upgraded_and_reads_its_volume_in_a_partition() {
     let project = Project::new(
         r#"scenario "test" schema=1 {

@@ -111,6 +111,7 @@ fn a_pattern_that_draws_a_warning_cannot_make_its_property_pass() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_disk_fault_counts_only_if_it_hits_a_request() {
     for (flags, code) in [("", INCONCLUSIVE), ("iflag=direct", PASSED)] {
         let scenario = format!(

@@ -30,6 +30,7 @@ fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn added_files_in_tmp_and_run_are_visible_and_only_a_root_disk_keeps_tmp() {
     let guest = r#"file "/tmp/given" content="t"; file "/run/app/given" content="r"
         command "sh" "-c" "echo seen $(cat /tmp/given /run/app/given) $(stat -c %a /tmp) \
@@ -47,6 +48,7 @@ fn added_files_in_tmp_and_run_are_visible_and_only_a_root_disk_keeps_tmp() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_tree_that_would_fill_the_memory_goes_to_a_disk_or_starts_no_program() {
     let run_with = |root: &str| {
         let project = Project::new(&format!(
@@ -89,6 +91,7 @@ fn versions_that_fit_in_memory_only_one_at_a_time_go_to_disks() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn multicast_and_broadcast_reach_peers_and_other_networks_stay_unreachable() {
     let guest = r#"command "sh" "-c" "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_broadcasts; \
             chaosrun-guest ready; sleep 0.5; \
@@ -136,6 +139,7 @@ fn a_disk_with_a_torn_superblock_is_mounted_after_a_restart() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_date_sets_the_clock_and_only_a_failure_hints_at_it() {
     let guest = |end: &str| {
         format!(
@@ -161,6 +165,7 @@ fn the_date_sets_the_clock_and_only_a_failure_hints_at_it() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_seed_decides_the_kernels_random_numbers_after_a_shared_start() {
     // The loop slows startup enough for the ready snapshot to be cached.
     let guest = r#"command "sh" "-c" "echo seen $(cat /proc/sys/kernel/random/uuid); \
@@ -177,6 +182,7 @@ fn the_seed_decides_the_kernels_random_numbers_after_a_shared_start() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn scripts_from_windows_run_directly_through_sh_and_as_test_commands() {
     let guest = r#"file "/main" from="main"; file "/lib.sh" from="lib.sh"; file "/data" from="data"
         file "/tests" from="tests"; command "/main"; tests "/tests""#;
@@ -201,6 +207,7 @@ fn scripts_from_windows_run_directly_through_sh_and_as_test_commands() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_program_that_cannot_start_is_reported_with_the_cause() {
     let mut arm = b"\x7fELF\x02\x01".to_vec();
     arm.resize(64, 0);

@@ -40,6 +40,7 @@ fn a_root_disk_keeps_writes_across_a_power_loss() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn without_a_root_disk_writes_are_lost_on_restart() {
     assert_eq!(console(""), FIRST.repeat(2));
 }

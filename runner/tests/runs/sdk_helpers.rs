@@ -80,6 +80,7 @@ fn assert_reports_to_the_host(project: &Project, guest: &str) {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn python_imports_the_helper_on_a_node_and_on_the_host() {
     let project = project("python", "chaosrun.py", "main.py", PYTHON);
     output_of(

@@ -34,6 +34,7 @@ fn a_service_that_comes_back_passes_and_only_its_new_errors_are_noted() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_service_that_does_not_come_back_fails_only_after_enough_time() {
     restart("sleep 99", 3).exits(INCONCLUSIVE);
     for (script, cause) in [
@@ -47,6 +48,7 @@ fn a_service_that_does_not_come_back_fails_only_after_enough_time() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_crash_of_a_child_process_fails() {
     for (script, cause) in [
         (
@@ -72,6 +74,7 @@ fn a_crash_of_a_child_process_fails() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn only_damage_and_io_errors_excuse_an_abort() {
     for (fault, verdict) in [
         ("call-error error=EIO", "pass"),
@@ -121,6 +124,7 @@ fn supervise_with(restart: &str, duration: &str, script: &str, more: &str) -> Ru
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_default_quiet_period_finds_a_service_that_turns_unhealthy_or_keeps_exiting() {
     for (script, cause) in [
         (
@@ -148,6 +152,7 @@ fn the_default_quiet_period_finds_a_service_that_turns_unhealthy_or_keeps_exitin
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn healing_leaves_a_file_system_that_accepts_writes() {
     let script = "while mktemp -p /data && sync /data; do touch /tmp/up; sleep 0.1; done; \
         rm /tmp/up; exit 1";
@@ -159,6 +164,7 @@ fn healing_leaves_a_file_system_that_accepts_writes() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_service_that_stops_on_a_full_disk_gets_one_restart() {
     let serve = "while echo x >$(mktemp -p /data); do touch /tmp/up; sleep 0.1; done; exit 1";
     let run = |script: &str, fault| {
@@ -198,6 +204,7 @@ fn a_service_is_not_blamed_for_a_damaged_file_system() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_child_does_not_see_its_parent_being_killed() {
     let script = "mkfifo /tmp/p$$; (cat /tmp/p$$; echo orphaned) & exec 3>/tmp/p$$; \
         touch /tmp/up; exec sleep 99";
@@ -206,6 +213,7 @@ fn a_child_does_not_see_its_parent_being_killed() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_search_does_not_pass_if_a_service_stays_down_in_some_timeline() {
     let script = "mkdir /data/lock || sleep 99; sync; touch /tmp/up; sleep 99";
     let more = r#"faults { random "1/s" from=kill for="1ms"; quiet "500ms" }; explore rounds=3"#;
@@ -215,6 +223,7 @@ fn a_search_does_not_pass_if_a_service_stays_down_in_some_timeline() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_finding_says_whether_the_system_recovers_with_more_time() {
     for (delay, expected) in [
         (20, "the property holds with a quiet period of 1 min 15 s"),

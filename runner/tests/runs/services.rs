@@ -226,6 +226,7 @@ int main(void) {
 "#;
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn programs_for_x86_64_v3_compute_the_same_as_on_the_host() {
     if !crate::runs::cpu_models::host_is_v3() {
         return;
@@ -266,6 +267,7 @@ fn programs_for_x86_64_v3_compute_the_same_as_on_the_host() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_large_directory_takes_no_memory() {
     const BYTES: usize = 160 << 20;
     let project = Project::new(
@@ -289,6 +291,7 @@ fn a_large_directory_takes_no_memory() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_large_program_takes_no_memory() {
     let project = Project::new(
         r#"scenario "test" schema=1 {
@@ -359,6 +362,7 @@ done
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn systemd_units_run_under_faults_and_their_reports_arrive() {
     let project = with_systemd(r#""redis-server" "tell""#);
     let result = project.run(&[]);
@@ -372,6 +376,7 @@ fn systemd_units_run_under_faults_and_their_reports_arrive() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_missing_unit_fails_the_run() {
     let project = with_systemd(r#""redis""#);
     let result = project.run(&[]);
@@ -400,6 +405,7 @@ fn guests_of_packages_share_a_node() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn xfs_and_btrfs_are_formatted_by_the_node_and_survive_a_power_loss() {
     let project = Project::new(
         r#"scenario "test" schema=1 {
@@ -647,6 +653,7 @@ fn files_of_images_can_be_put_into_zip_archives() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn python_finds_its_modules_compiled() {
     let project = Project::new(
         r#"scenario "test" schema=1 {

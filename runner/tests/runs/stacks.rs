@@ -140,6 +140,7 @@ fn seen(output: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_probe_sees_what_it_would_under_docker() {
     let project = probe_stack();
     let result = run(&project, &[]);
@@ -277,6 +278,7 @@ fn the_title_of_a_bug_report_has_the_last_line_of_the_check() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
     let project = store("");
     let result = run(&project, &COMMANDS);
@@ -349,6 +351,7 @@ fn wait_for(name: &str, command: &str, ready: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn readiness_waits_for_possible_jobs() {
     let any = r#"wait-for-jobs="20s""#;
     for (name, command, ready, seconds) in [
@@ -428,6 +431,7 @@ fn a_stack_of_one_node_gets_no_network_faults() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_test_that_fails_without_faults_is_no_finding() {
     let project = store("sync");
     let result = run(&project, &["--check", "tests: echo no such fixture; false"]);

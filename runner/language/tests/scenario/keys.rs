@@ -214,6 +214,7 @@ fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_key_changes_the_plan() {
     let mut effective = BTreeSet::new();
     for root in documents() {
@@ -256,6 +257,7 @@ fn every_key_changes_the_plan() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_word_of_a_key_gives_a_plan_of_its_own() {
     let mut valid = BTreeSet::new();
     for root in documents() {

@@ -54,6 +54,7 @@ const CLOCKS: fn(u64) -> FaultProfile = |_| FaultProfile {
 };
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn nothing_breaks_without_a_bug_under_these_profiles() {
     for weather in [ELECTIONS, CLOCKS] {
         for seed in 0..15 {

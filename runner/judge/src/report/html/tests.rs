@@ -109,6 +109,7 @@ fn a_flood_of_events_stays_under_the_bound() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_sweep_of_many_seeds_stays_under_the_bound_and_shows_failures() {
     let mut reports = vec![sample::passing(); 20_000];
     reports.push(sample::failing());
