@@ -132,8 +132,10 @@ in
     cargo test --offline --release ${
       lib.concatMapStringsSep " " (name: "--package chaosrun-${name}") [
         "chance"
+        "checkers"
         "judge"
         "language"
+        "outcome"
         "protocol"
         "vmm"
         "x86"
