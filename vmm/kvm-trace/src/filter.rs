@@ -95,6 +95,7 @@ impl KvmEventFilter {
 
 /// Whether the event can occur in one run of a deterministic guest and not in another.
 pub(crate) fn depends_on_host(event: &KvmEvent) -> bool {
+    const KVM_EXIT_IRQ_WINDOW_OPEN: u64 = 7;
     const KVM_EXIT_DIRTY_RING_FULL: u64 = 31;
     match event.kind.name.as_str() {
         // Every host exit adds an entry. A page fault that the guest sees is also an `inj_exception`.
@@ -102,7 +103,11 @@ pub(crate) fn depends_on_host(event: &KvmEvent) -> bool {
         "exit" => is_host_exit(event),
         "userspace_exit" => match event.errno() {
             Some(errno) => [libc::EINTR, libc::EAGAIN].contains(&errno),
-            None => event.value("reason") == Some(KVM_EXIT_DIRTY_RING_FULL),
+            // A host that emulates the guest's kernel sees an open window only when something interrupts it.
+            None => matches!(
+                event.value("reason"),
+                Some(KVM_EXIT_IRQ_WINDOW_OPEN | KVM_EXIT_DIRTY_RING_FULL)
+            ),
         },
         _ => event.value("reinjected") == Some(1),
     }

@@ -135,6 +135,7 @@ fn ignoring_host_exits_still_compares_guest_exits() {
     let cases: &[(SampleKvmEvent, _)] = &[
         (SIGNAL, Equal),
         (("userspace_exit", &[2, 0]), Different),
+        (("userspace_exit", &[7, 0]), Equal),
         (("userspace_exit", &[31, 0xffff_fff2]), Different),
         (("exit", &[1, 1, 0, 0]), Equal),
         (("exit", &[1, 2, 0, 0]), Different),
