@@ -26,7 +26,7 @@ const LOST: &str = "an acknowledged write was lost";
 failures! {
     hiqlite "hiqlite" {
         "restarted-leader" => "stale read",
-        "old-mapping" => "when Read Logs",
+        "old-mapping" => "although n1, n3 were healthy",
         "headerless-log" => "File exists",
         "missing-record" => "non-existent data"
     }
