@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use chaosrun_simulator::internal::new_errors;
 
-use crate::outcome::event::{FaultStage, RunEvent, RunEventKind};
+use crate::outcome::event::{FaultStage, InjectedFault, RunEvent, RunEventKind};
 use crate::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
+use crate::plan::fault::{FaultTrigger, ScheduledFaults, TriggerSignal};
+use crate::plan::model::ConsolePattern;
 use crate::property::is_error_line;
 use crate::run::injector::{fault_to_kdl, triggering_call};
 use crate::scenario::vocab::FaultKind;
@@ -57,8 +59,35 @@ pub(super) fn first_errors(events: &[RunEvent]) -> impl Iterator<Item = (u64, Co
         })
 }
 
+/// The end of a fault's description, if it waited for something that a node reported.
+fn cue(scheduled: &[ScheduledFaults], fault: &InjectedFault) -> Option<String> {
+    let source = fault.details.named.get("source")?.as_str()?;
+    let mut blocks = scheduled.iter();
+    let block = blocks.find(|block| block.faults.iter().any(|spec| spec.name == source))?;
+    let FaultTrigger::After { signal, delay, .. } = &block.trigger else {
+        return None;
+    };
+    let report = match signal {
+        TriggerSignal::Console {
+            pattern: ConsolePattern::Text(text),
+        } => format!("printed `{text}`"),
+        TriggerSignal::Console {
+            pattern: ConsolePattern::Regex(regex),
+        } => format!("printed a match of `{regex}`"),
+        TriggerSignal::Event { name } => format!("sent the event `{name}`"),
+        TriggerSignal::Role { name } => format!("took the role `{name}`"),
+        TriggerSignal::FaultEnded { .. } | TriggerSignal::Followed => return None,
+    };
+    let when = match delay.max_ns {
+        0 => "just after",
+        _ => "after",
+    };
+    Some(format!(", {when} a node {}", text::short_line(&report)))
+}
+
 /// The faults injected up to a failure, and those after it.
 pub(super) fn fault_schedule(
+    scheduled: &[ScheduledFaults],
     events: &[RunEvent],
     failed_ns: u64,
 ) -> (FaultSchedule, Vec<FaultStep>) {
@@ -89,7 +118,7 @@ pub(super) fn fault_schedule(
                 durations
                     .get(&(at_ns, &fault.name, &fault.affected_nodes))
                     .copied(),
-            ),
+            ) + &cue(scheduled, fault).unwrap_or_default(),
             first_errors: Vec::new(),
             kind: FaultKind::from_name(&fault.name),
             call: triggering_call(fault),
@@ -117,7 +146,9 @@ pub(super) fn fault_schedule(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::event::{FaultRecord, InjectedFault};
+    use crate::outcome::event::FaultRecord;
+    use crate::plan::{NameOnlyResolver, compile};
+    use crate::scenario::{load_text, source::ScenarioSyntax};
 
     #[test]
     fn a_fault_has_its_real_duration_and_only_errors_that_are_new() {
@@ -140,7 +171,7 @@ mod tests {
                 .zip(kinds)
                 .map(|(at, kind)| RunEvent::new(at, at, Some("api"), kind)),
         );
-        let [step] = &fault_schedule(&events, 5).0.steps[..] else {
+        let [step] = &fault_schedule(&[], &events, 5).0.steps[..] else {
             panic!("not one step")
         };
         assert_eq!(step.description, "the machine of db was paused for 4 ns");
@@ -148,5 +179,27 @@ mod tests {
             Vec::from_iter(step.first_errors.iter().map(|it| it.at_ns)),
             [4]
         );
+    }
+
+    #[test]
+    fn a_fault_names_the_line_that_it_waited_for() {
+        let text = r#"scenario "s" schema=1 {
+            guest "db" binary="db"
+            node "db" { guest "db" }
+            faults { after console="saved" { pause "db" for="1s" name="nap" } }
+            run duration="10s"
+        }"#;
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+        let (scenario, diags) = (&loaded.scenarios[0], &mut loaded.diags);
+        let plan = compile(scenario, &loaded.sources, &NameOnlyResolver, diags).plan;
+        let describe = |source: &str| {
+            let pause = InjectedFault::new("pause", "node", &["db"]).with("source", source);
+            cue(&plan.faults.schedule, &pause)
+        };
+        assert_eq!(
+            describe("nap").unwrap(),
+            ", just after a node printed `saved`"
+        );
+        assert_eq!(describe("random"), None);
     }
 }

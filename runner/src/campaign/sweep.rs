@@ -20,7 +20,9 @@ use super::known::KnownFindings;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
 use super::remote::Dispatcher;
-use super::report::{ReportContext, build_report, empty_report, error_report, trim_outcome};
+use super::report::{
+    ReportContext, build_report, empty_report, error_report, seed_command, trim_outcome,
+};
 use super::run_options::ReplayMode;
 use super::scenario::SelectedScenario;
 use super::settings_reach::SettingsShare;
@@ -432,20 +434,13 @@ impl Sweep<'_> {
         if recompile::is_copy(self.bundler.selected) {
             return shell_line(&["chaosrun", "reproduce", &path_argument(dir)]);
         }
-        let file = path_argument(&self.selected.file);
-        let seed = seed.to_string();
-        let plan = &self.selected.compiled.plan;
-        let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
-        let filter: &[&str] = match plan.variant.is_empty() {
-            true => &[],
-            false => &["-E", &filterset],
-        };
         let store = self
             .known
             .and_then(KnownFindings::suppressing_store)
             .map(path_argument);
         let store = Vec::from_iter(store.iter().flat_map(|dir| ["--findings", dir]));
-        shell_line(&[&["chaosrun", &file, "--seed", &seed], filter, &store].concat())
+        let plan = &self.selected.compiled.plan;
+        seed_command(&self.selected.file, plan, seed, &store)
     }
 
     fn context(&self, seed: u64, dir: &Path) -> ReportContext {

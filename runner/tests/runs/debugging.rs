@@ -604,6 +604,8 @@ fn triage_and_replay_describe_a_failure() {
         "## Steps\n\n1. Start ",
         "nmi \"a\"",
         "chaosrun reproduce ",
+        ".kdl --seed ",
+        "never \"nmi\" console=",
         "kernel tiny",
     ] {
         assert!(issue.contains(text), "no `{text}` in {issue}");

@@ -21,6 +21,7 @@ const CAUSE_LABELS: [&str; 2] = ["cause", "file operations"];
 const MAX_PARAGRAPH_CHARS: usize = 2_000;
 /// GitHub takes 65,536 characters for a whole issue.
 const MAX_SCRIPT_BYTES: usize = 40_000;
+const MAX_SCENARIO_BYTES: usize = 6_000;
 
 /// Escapes a line, and keeps what it has in backticks as code.
 fn with_code(line: &str) -> String {
@@ -54,6 +55,19 @@ pub struct TriageContext {
     /// For a crash test, a reproducer that needs no chaosrun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<TriageScript>,
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scenario: Option<TriageScenario>,
+}
+
+/// The scenario that has failed.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize)]
+pub struct TriageScenario {
+    /// The command line that runs the failed seed.
+    pub command: String,
+    /// The text of its file, without the files that it includes.
+    pub text: String,
 }
 
 /// A shell script that reproduces a failure on an ordinary Linux machine.
@@ -192,7 +206,7 @@ impl<'a> TriageReport<'a> {
             let _ = write!(out, "## Cause\n\n{}", String::from_iter(blocks));
         }
         out += &self.versions(context);
-        out += &self.reproduction(context.script.as_ref());
+        out += &self.reproduction(context);
         // A crash test's events are those of its driver.
         out + &self.details(context.script.is_none())
     }
@@ -319,9 +333,9 @@ impl<'a> TriageReport<'a> {
         }
     }
 
-    fn reproduction(&self, script: Option<&TriageScript>) -> String {
+    fn reproduction(&self, context: &TriageContext) -> String {
         let mut out = String::new();
-        if let Some(script) = script {
+        if let Some(script) = &context.script {
             _ = write!(out, "{}\n\n", with_code(&script.summary()));
             out += &match script.text.len() <= MAX_SCRIPT_BYTES {
                 true => format!(
@@ -337,10 +351,25 @@ impl<'a> TriageReport<'a> {
         if let Some((command, _)) = self.commands.first() {
             _ = write!(
                 out,
-                "The recording has the programs and their inputs. chaosrun replays it on simulated machines, \
-                 with the same result each time:\n\n{}",
+                "[chaosrun]({}) ran this test on simulated machines. Its recording has the programs and \
+                 their inputs, and replays with the same result each time:\n\n{}",
+                env!("CARGO_PKG_REPOSITORY"),
                 fenced("sh", command)
             );
+        }
+        if let Some(scenario) = &context.scenario {
+            _ = write!(
+                out,
+                "Without the recording, run the scenario:\n\n{}",
+                fenced("sh", &scenario.command)
+            );
+            if scenario.text.len() <= MAX_SCENARIO_BYTES {
+                _ = write!(
+                    out,
+                    "<details><summary>The scenario</summary>\n\n{}</details>\n\n",
+                    fenced("text", text::block(&scenario.text).trim_end())
+                );
+            }
         }
         if out.is_empty() {
             out

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use serde_json::Value;
 
+use crate::campaign::report::seed_command;
 use crate::crash_test::described_subject;
 use crate::debug::native::TrialTools;
 use crate::debug::session::{DebugSession, StoreWorkload};
@@ -18,7 +19,7 @@ use crate::plan::placeholder::PlaceholderExpander;
 use crate::plan::property::PropertyCheck;
 use crate::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
 use crate::recording::Recording;
-use crate::report::triage::{TriageContext, TriageScript, TriageStep};
+use crate::report::triage::{TriageContext, TriageScenario, TriageScript, TriageStep};
 
 /// The limits on the files that a report quotes for each kind of node.
 const MAX_FILES: usize = 6;
@@ -64,7 +65,27 @@ pub(crate) fn describe(
     {
         context.script = script(recording, &format!("store-{workload}"), session, tools);
     }
+    context.scenario = scenario(recording);
     context
+}
+
+/// The scenario of the run, unless `crash-test` has generated it: that one is full of the host's paths.
+fn scenario(recording: &Recording) -> Option<TriageScenario> {
+    let plan = &recording.plan;
+    if described_subject(&plan.description).is_some() {
+        return None;
+    }
+    let text = recording.texts.get(&recording.file)?.clone();
+    let file = Path::new(&recording.file);
+    // The directories outside a project tell the reader only about the reporter.
+    let file = match file.is_absolute() {
+        true => Path::new(file.file_name()?),
+        false => file,
+    };
+    Some(TriageScenario {
+        command: seed_command(file, plan, recording.tape.seed(), &[]),
+        text,
+    })
 }
 
 /// The script for a crash test whose driver is `guest`.
