@@ -5,7 +5,7 @@
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::{GeneratorKind, WorkloadConfig};
@@ -13,6 +13,10 @@ use crate::driver::{RETRY_DELAY, WorkloadProgress};
 use crate::generator::next_offset;
 use crate::operation::{Call, WorkloadOp};
 use crate::session::{ClientSession, was_acknowledged};
+
+/// A read of a large object may need longer than the workload's timeout, so its limit grows to this fraction
+/// of the time for which the final reads have lasted. A lost request delays them by no more than that.
+const PATIENCE_DIVISOR: u32 = 4;
 
 pub async fn run<C: DatabaseClient>(
     config: &'static WorkloadConfig,
@@ -25,6 +29,7 @@ pub async fn run<C: DatabaseClient>(
     } else {
         ConnectPurpose::FinalRead
     };
+    let start = Instant::now();
     let work = async |worker| {
         let session =
             |server| ClientSession::<C>::new(ConnectTarget::new(config, worker, server, purpose));
@@ -36,6 +41,9 @@ pub async fn run<C: DatabaseClient>(
             } {
                 progress.set_problem(worker, Some(problem));
                 sleep(RETRY_DELAY).await;
+                for session in &mut sessions {
+                    session.timeout = config.timeout().max(start.elapsed() / PATIENCE_DIVISOR);
+                }
             }
             progress.set_problem(worker, None);
         }

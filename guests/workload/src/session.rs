@@ -28,6 +28,8 @@ pub fn was_acknowledged(value: u64) -> bool {
 
 pub struct ClientSession<C> {
     pub target: ConnectTarget,
+    /// The time after which an operation's outcome is unknown.
+    pub timeout: Duration,
     client: Option<C>,
     /// The history's process. Each connection is a new one, because it starts without session guarantees.
     process: u64,
@@ -40,6 +42,7 @@ impl<C: DatabaseClient> ClientSession<C> {
     pub fn new(target: ConnectTarget) -> Self {
         Self {
             target,
+            timeout: target.config.timeout(),
             client: None,
             process: 0,
             is_fresh: false,
@@ -81,7 +84,7 @@ impl<C: DatabaseClient> ClientSession<C> {
         let allowance = STARTUP_ALLOWANCE
             .get()
             .filter(|_| std::mem::take(&mut self.is_fresh));
-        let limit = self.target.config.timeout() + allowance.copied().unwrap_or_default();
+        let limit = self.timeout + allowance.copied().unwrap_or_default();
         let result = timeout(limit, client.invoke(op)).await;
         let redirect = client
             .take_redirect()

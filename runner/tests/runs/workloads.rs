@@ -57,6 +57,16 @@ fn replicas_that_differ_fail_only_after_enough_time() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
+fn a_final_read_may_take_longer_than_the_timeout_but_must_end() {
+    let run = |bug| project("set", bug, "keys=2 rate=\"10/s\"", [4, 100]).run(&[]);
+    run("dawdles").has_verdict("replicas-agree", "pass");
+    let result = run("hangs");
+    let reason = result.has_verdict("replicas-agree", "fail");
+    assert!(reason.ends_with("timed out"), "{reason}");
+}
+
+#[test]
 fn maintenance_passes_only_if_the_actions_and_the_servers_check_succeed() {
     let run = |bug| {
         project(

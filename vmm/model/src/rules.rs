@@ -268,4 +268,8 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "A workload names the server that answers each operation, and its values start at 100,001.",
     ),
+    (
+        4,
+        "The time limit of a workload's final reads grows while they are repeated.",
+    ),
 ];

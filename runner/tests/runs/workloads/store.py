@@ -87,6 +87,8 @@ for count, line in enumerate(sys.stdin, 1):
     if bug == "busy" and op["f"] == "read" and 0 < written_ago() < 2:
         print(json.dumps({"type": "fail", "error": "busy"}))
         continue
+    if bug in ("dawdles", "hangs") and op["f"] == "read" and time.time() - began > 3:
+        time.sleep(10 if bug == "dawdles" else 1000)
     if op["f"] == "write" and bug == "busy":
         open(f"{path}.written", "w").close()
     with open(path, "a+") as file:
