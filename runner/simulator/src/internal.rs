@@ -18,7 +18,7 @@ pub use crate::run::call_sites::MAX_SITES as MAX_BRANCH_SITES;
 pub use crate::run::costs::{GuestWork, guest_costs};
 pub use crate::run::failure::{ObservedFailure, ProbedSite};
 pub use crate::run::hash_chain::{push_link, same_link};
-pub use crate::run::injector::calls::{ARM_AHEAD_NS, FaultCall};
+pub use crate::run::injector::calls::{ARM_AHEAD_NS, BARE_STOP, FaultCall};
 pub use crate::run::injector::crash_states::crashes_of_attempt;
 pub use crate::run::injector::environment::ENVIRONMENT;
 pub use crate::run::injector::ledger::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::new_errors;
+use chaosrun_simulator::internal::{BARE_STOP, new_errors};
 
 use crate::outcome::event::{FaultStage, InjectedFault, RunEvent, RunEventKind};
 use crate::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
-use crate::plan::fault::{FaultTrigger, ScheduledFaults, TriggerSignal};
+use crate::plan::fault::{FaultPlan, FaultTrigger, TriggerSignal};
 use crate::plan::model::ConsolePattern;
 use crate::property::is_error_line;
 use crate::run::injector::{fault_to_kdl, triggering_call};
@@ -59,10 +59,23 @@ pub(super) fn first_errors(events: &[RunEvent]) -> impl Iterator<Item = (u64, Co
         })
 }
 
+/// The name of the block or the part of the search that has injected a fault.
+fn source(fault: &InjectedFault) -> Option<&str> {
+    fault.details.named.get("source")?.as_str()
+}
+
+/// Whether a trigger waits for a call of a role's holder. It then stops every node that makes the call, and
+/// those stops are not faults that could be removed.
+fn waits_for_role(plan: &FaultPlan) -> bool {
+    plan.schedule.iter().any(
+        |block| matches!(&block.trigger, FaultTrigger::Call(call) if plan.live_sets.contains_key(&call.on)),
+    )
+}
+
 /// The end of a fault's description, if it waited for something that a node reported.
-fn cue(scheduled: &[ScheduledFaults], fault: &InjectedFault) -> Option<String> {
-    let source = fault.details.named.get("source")?.as_str()?;
-    let mut blocks = scheduled.iter();
+fn cue(plan: &FaultPlan, fault: &InjectedFault) -> Option<String> {
+    let source = source(fault)?;
+    let mut blocks = plan.schedule.iter();
     let block = blocks.find(|block| block.faults.iter().any(|spec| spec.name == source))?;
     let FaultTrigger::After { signal, delay, .. } = &block.trigger else {
         return None;
@@ -87,7 +100,7 @@ fn cue(scheduled: &[ScheduledFaults], fault: &InjectedFault) -> Option<String> {
 
 /// The faults injected up to a failure, and those after it.
 pub(super) fn fault_schedule(
-    scheduled: &[ScheduledFaults],
+    plan: &FaultPlan,
     events: &[RunEvent],
     failed_ns: u64,
 ) -> (FaultSchedule, Vec<FaultStep>) {
@@ -109,8 +122,9 @@ pub(super) fn fault_schedule(
             lasted_ns,
         ))
     }));
+    let lists_stops = !waits_for_role(plan);
     let injected = faults
-        .filter(|(_, fault)| fault.is_start())
+        .filter(|(_, fault)| fault.is_start() && (lists_stops || source(fault) != Some(BARE_STOP)))
         .map(|(at_ns, fault)| FaultStep {
             at_ns,
             fault: fault_to_kdl(fault),
@@ -118,7 +132,7 @@ pub(super) fn fault_schedule(
                 durations
                     .get(&(at_ns, &fault.name, &fault.affected_nodes))
                     .copied(),
-            ) + &cue(scheduled, fault).unwrap_or_default(),
+            ) + &cue(plan, fault).unwrap_or_default(),
             first_errors: Vec::new(),
             kind: FaultKind::from_name(&fault.name),
             call: triggering_call(fault),
@@ -171,7 +185,7 @@ mod tests {
                 .zip(kinds)
                 .map(|(at, kind)| RunEvent::new(at, at, Some("api"), kind)),
         );
-        let [step] = &fault_schedule(&[], &events, 5).0.steps[..] else {
+        let [step] = &fault_schedule(&fault_plan(""), &events, 5).0.steps[..] else {
             panic!("not one step")
         };
         assert_eq!(step.description, "the machine of db was paused for 4 ns");
@@ -181,25 +195,52 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_fault_names_the_line_that_it_waited_for() {
-        let text = r#"scenario "s" schema=1 {
-            guest "db" binary="db"
-            node "db" { guest "db" }
-            faults { after console="saved" { pause "db" for="1s" name="nap" } }
-            run duration="10s"
-        }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+    fn fault_plan(faults: &str) -> FaultPlan {
+        let text = format!(
+            r#"scenario "s" schema=1 {{
+                guest "db" binary="db"
+                node "db" replicas=3 {{ guest "db" }}
+                faults {{ {faults} }}
+                run duration="10s"
+            }}"#
+        );
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
         let (scenario, diags) = (&loaded.scenarios[0], &mut loaded.diags);
         let plan = compile(scenario, &loaded.sources, &NameOnlyResolver, diags).plan;
-        let describe = |source: &str| {
-            let pause = InjectedFault::new("pause", "node", &["db"]).with("source", source);
-            cue(&plan.faults.schedule, &pause)
-        };
+        assert!(!diags.has_errors(), "{diags:?}");
+        plan.faults
+    }
+
+    /// The descriptions of the steps of a run with one pause from each of the sources.
+    fn descriptions(faults: &str, sources: &[&str]) -> Vec<String> {
+        let events = Vec::from_iter(sources.iter().map(|source| {
+            let pause = InjectedFault::new("pause", "node", &["db1"]).with("source", *source);
+            let record = FaultRecord::new(0, pause.at_stage(FaultStage::Begin));
+            RunEvent::new(0, 0, None, RunEventKind::Fault(record))
+        }));
+        let steps = fault_schedule(&fault_plan(faults), &events, 1).0.steps;
+        Vec::from_iter(steps.into_iter().map(|step| step.description))
+    }
+
+    #[test]
+    fn a_fault_names_the_line_that_it_waited_for() {
+        let faults = r#"after console="saved" { pause "db1" for="1s" name="nap" }"#;
         assert_eq!(
-            describe("nap").unwrap(),
-            ", just after a node printed `saved`"
+            descriptions(faults, &["nap", "random"]),
+            [
+                "the machine of db1 was paused, just after a node printed `saved`",
+                "the machine of db1 was paused"
+            ]
         );
-        assert_eq!(describe("random"), None);
+    }
+
+    #[test]
+    fn the_stops_of_a_trigger_that_waits_for_a_role_are_not_listed() {
+        let count = |on: &str| {
+            let faults =
+                format!(r#"before syscall="send" on="{on}" {{ pause "db1" for="1s" name="nap" }}"#);
+            descriptions(&faults, &[BARE_STOP, "nap"]).len()
+        };
+        assert_eq!([count("role:leader"), count("db1")], [1, 2]);
     }
 }

@@ -67,7 +67,7 @@ pub fn build_report(
         let number = report.findings.len() as u32 + 1;
         let (faults, mut later_faults) = match result.verdict {
             Verdict::Fail => fault_schedule(
-                &plan.faults.schedule,
+                &plan.faults,
                 &outcome.events,
                 result.moment.as_ref().map_or(u64::MAX, |at| at.vtime_ns),
             ),

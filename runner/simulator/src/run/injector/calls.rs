@@ -23,7 +23,7 @@ pub const ARM_AHEAD_NS: u64 = 50;
 /// How long a thread is held so that init can apply a fault before the thread continues.
 pub(super) const INIT_HOLD_NS: u64 = 50_000_000;
 /// The source of the fault that is logged for a trap that injected nothing else.
-pub(super) const BARE_STOP: &str = "stop at a call";
+pub const BARE_STOP: &str = "stop at a call";
 
 fn trap_for(call: &CallTrigger) -> CallTrap {
     let mut trap = CallTrap::default();
