@@ -37,8 +37,7 @@ pub(crate) fn describe(
     let mut context = TriageContext::default();
     context.promise = spec.and_then(|spec| promise(plan, &spec.check));
     context.steps = steps(plan, session);
-    let is_server = |name: &&String| plan.guests[*name].ready.is_some();
-    context.system = Vec::from_iter(plan.guests.keys().filter(is_server).cloned()).join(", ");
+    context.system = server_names(plan).join(", ");
     // For commands from the host, the description also names mere tools, such as coreutils.
     let names_tools =
         store_settings(plan, "store-commands").is_some_and(|it| it["chroot"].is_string());
@@ -67,6 +66,16 @@ pub(crate) fn describe(
     }
     context.scenario = scenario(recording);
     context
+}
+
+/// The guests that serve requests, without the adapters of workloads.
+fn server_names(plan: &Plan) -> Vec<&str> {
+    let nodes = plan.nodes.iter().enumerate();
+    let servers = nodes.filter(|(index, _)| plan.is_server(*index));
+    let guests = servers.flat_map(|(_, node)| &node.workloads);
+    let mut names = BTreeSet::from_iter(guests.map(|process| process.guest.as_str()));
+    names.retain(|name| plan.guests.get(*name).is_some_and(|it| it.ready.is_some()));
+    Vec::from_iter(names)
 }
 
 /// The scenario of the run, unless `crash-test` has generated it: that one is full of the host's paths.
