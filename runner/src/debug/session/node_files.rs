@@ -18,7 +18,7 @@ use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::event::{NodeLifecycle, RunEventKind};
 use crate::outcome::init_event::InitEvent;
 use crate::outcome::text;
-use crate::plan::model::DiskSpec;
+use crate::plan::model::{DiskSpec, Filesystem};
 
 /// The limit on one copy, which is built in memory.
 const MAX_BYTES: u64 = 2 << 30;
@@ -155,6 +155,13 @@ impl OfflineDisk {
                 },
             ));
         };
+        let filesystem = spec.filesystem().name();
+        if spec.filesystem() != Filesystem::Ext4 {
+            return Err(io::Error::other(format!(
+                "the node is down, so only ext4 can be read, and `{}` has {filesystem}",
+                spec.name
+            )));
+        }
         let Self { system, .. } = Self::open(disk).map_err(|error| {
             io::Error::other(format!(
                 "the node is down, and `{}` is not readable as ext4: {error}",
