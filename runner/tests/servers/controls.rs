@@ -20,9 +20,11 @@ macro_rules! controls {
 }
 
 controls! {
+    arq "arq" { "distrusted-result" }
     beanstalkd "beanstalkd" { "before-removal" }
     candystore "candystore" { "written-back", "unnamed-file" }
     canopydb "canopydb" { "grown-file" }
+    celery "celery" { "closed-connection" }
     d_engine "d-engine" { "known-followers" }
     diskcache "diskcache" { "before-removal" }
     dqlite "dqlite" { "leader-only" }
@@ -35,6 +37,7 @@ controls! {
     kerberos "kerberos" { "before-promotion" }
     lsm "lsm" { "earlier-sync" }
     lz4 "lz4" { "large-file" }
+    minio "minio" { "patient-client" }
     openldap_replication "openldap-replication" { "frequent-checkpoints" }
     opensmtpd "opensmtpd" { "synchronous-disk" }
     persy "persy" { "no-pages" }
@@ -45,6 +48,7 @@ controls! {
     seaweedfs "seaweedfs" { "late-reply" }
     skiff "skiff" { "short-partition", "one-follower" }
     tansu "tansu" { "one-connection" }
+    taskiq "taskiq" { "patched" }
     tdb "tdb" { "no-pages" }
     tkrzw "tkrzw" { "explicit-sync" }
     unqlite "unqlite" { "written-back" }

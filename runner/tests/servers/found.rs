@@ -32,6 +32,7 @@ failures! {
     }
     seven_zip "7zip" { "7zip" => "the archive is lost" }
     apt "apt" { "apt" => "the mark is lost" }
+    arq "arq" { "ignored-error" => "accepted jobs have not run" }
     beanstalkd "beanstalkd" { "affected" => "job 5 is lost" }
     bind "bind" { "bind" => "journal open failed" }
     brotli "brotli" { "brotli" => "the data is lost" }
@@ -43,6 +44,7 @@ failures! {
         "creation" => "invalid index file header"
     }
     canopydb "canopydb" { "failed-read" => LOST, "short-file" => "smaller than expected" }
+    celery "celery" { "lost-reply" => "accepted jobs have not run" }
     cyrus "cyrus" { "cyrus" => "the key is lost" }
     d_engine "d-engine" { "lone-commit" => "was lost" }
     diskcache "diskcache" { "affected" => LOST }
@@ -79,6 +81,7 @@ failures! {
     lsm "lsm" { "affected" => LOST }
     lz4 "lz4" { "affected" => "the data is lost" }
     mbsync "mbsync" { "mbsync" => "incomplete journal entry" }
+    minio "minio" { "undone-overwrite" => "read null" }
     minisign "minisign" { "minisign" => "the key is lost" }
     mnesia "mnesia" { "mnesia" => "the record is lost" }
     mosquitto "mosquitto" { "mosquitto" => "the message is lost" }
@@ -121,6 +124,7 @@ failures! {
     softhsm "softhsm" { "softhsm" => "No slot with token" }
     ssh_keygen "ssh-keygen" { "ssh-keygen" => "key: No such file" }
     syslog_ng "syslog-ng" { "syslog-ng" => "a queued message is not sent" }
+    taskiq "taskiq" { "idle-queue" => "accepted jobs have not run" }
     tdb "tdb" { "affected" => "beyond eof" }
     tdb_failed_read "tdb-failed-read" { "tdb-failed-read" => "the record is lost" }
     tkrzw "tkrzw" { "affected" => "NOT_FOUND_ERROR" }

@@ -1,8 +1,10 @@
 """Serves the requests of `jobs.kdl`, and keeps a ledger of the jobs that were accepted and that have run."""
 
+import asyncio
 import json
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Protocol
 
@@ -61,3 +63,16 @@ def serve(ledger: Ledger, enqueue: Callable[[int, int], object]) -> None:
             self.answer(add)
 
     ThreadingHTTPServer(("0.0.0.0", 80), Handler).serve_forever()
+
+
+def serve_beside_loop(ledger: Ledger, enqueue: Callable[[int, int], Awaitable[object]]) -> None:
+    """Serves from another thread, and enqueues on the running event loop."""
+    loop = asyncio.get_running_loop()
+
+    async def add(key: int, value: int) -> None:
+        await enqueue(key, value)
+
+    def wait(key: int, value: int) -> None:
+        asyncio.run_coroutine_threadsafe(add(key, value), loop).result()
+
+    threading.Thread(target=serve, args=(ledger, wait), daemon=True).start()
