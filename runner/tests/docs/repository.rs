@@ -18,6 +18,8 @@ const GENERATED: [&str; 5] = [
 
 /// Fragments of generated pages, which are tested where they are included.
 const FRAGMENTS: &str = "runner/language/tests/reference/";
+/// The Markdown files in here are the output of `chaosrun triage`.
+const BUG_REPORTS: &str = "scenarios/found/";
 
 /// A tree of files, by their paths from its root.
 pub struct Repository {
@@ -33,6 +35,7 @@ pub static REPOSITORY: LazyLock<Repository> = LazyLock::new(|| {
     let pages = paths
         .iter()
         .filter(|path| path.ends_with(".md") && !path.starts_with(FRAGMENTS))
+        .filter(|path| !path.starts_with(BUG_REPORTS))
         .map(|path| Page::parse(path, &fs::read_to_string(root().join(path)).expect(path)))
         .collect();
     assert!(
