@@ -2,7 +2,6 @@
 //! faults, and node and network statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use chaosrun_protocol::setup::PROBE_EVENT;
 use chaosrun_simulator::internal::{
@@ -28,7 +27,6 @@ use crate::outcome::model::{
     RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
 use crate::outcome::summary::NodeSummary;
-use crate::outcome::text;
 use crate::outcome::time::{counted, human_duration};
 use crate::plan::model::EngineSetting;
 use crate::plan::{Plan, PlanOrigins};
@@ -102,18 +100,6 @@ pub fn build_report(
     }
     super::exercise::add_run_notes(plan, origins, &mut report);
     report.finish()
-}
-
-/// The command line that runs one seed of a plan, without the file's other seeds and variants.
-pub(crate) fn seed_command(file: &Path, plan: &Plan, seed: u64, options: &[&str]) -> String {
-    let file = text::path_argument(file);
-    let seed = seed.to_string();
-    let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
-    let filter: &[&str] = match plan.variant.is_empty() {
-        true => &[],
-        false => &["-E", &filterset],
-    };
-    text::shell_line(&[&["chaosrun", &file, "--seed", &seed], filter, options].concat())
 }
 
 fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunInfo {

@@ -20,9 +20,7 @@ use super::known::KnownFindings;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
 use super::remote::Dispatcher;
-use super::report::{
-    ReportContext, build_report, empty_report, error_report, seed_command, trim_outcome,
-};
+use super::report::{ReportContext, build_report, empty_report, error_report, trim_outcome};
 use super::run_options::ReplayMode;
 use super::scenario::SelectedScenario;
 use super::settings_reach::SettingsShare;
@@ -39,6 +37,7 @@ use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::property::{CheckResult, ReachabilityTally};
+use crate::recording::command::seed_command;
 use crate::recording::{Recording, RunInputs, SnapshotFile};
 use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
 use crate::run::{ReadyCache, RunEndReason, RunOutcome};

@@ -8,6 +8,7 @@
 //! [`crate::run::snapshot`] lists all forms of saved state.
 
 mod bundle;
+pub(crate) mod command;
 mod file;
 mod machine;
 mod objects;

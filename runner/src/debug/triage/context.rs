@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use serde_json::Value;
 
-use crate::campaign::report::seed_command;
 use crate::crash_test::described_subject;
 use crate::debug::native::TrialTools;
 use crate::debug::session::{DebugSession, StoreWorkload};
@@ -19,6 +18,7 @@ use crate::plan::placeholder::PlaceholderExpander;
 use crate::plan::property::PropertyCheck;
 use crate::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
 use crate::recording::Recording;
+use crate::recording::command::seed_command;
 use crate::report::triage::{TriageContext, TriageScenario, TriageScript, TriageStep};
 
 /// The limits on the files that a report quotes for each kind of node.
