@@ -14,6 +14,7 @@ use super::job_files::ISLANDS_DIR;
 use super::{DOCUMENTS, OutputDir, OutputError, OutputManifest, SCENARIO, SEARCH_FILES};
 use super::{adopt, manifest, writing};
 use crate::campaign::context::Campaign;
+use crate::outcome::signature::FailureSignature;
 use crate::outcome::time::counted;
 use crate::recording;
 
@@ -30,12 +31,20 @@ pub(crate) struct EarlierFinding {
     pub failed: BTreeSet<String>,
 }
 
+/// The failure in a finding that a running search has written unminimized.
+pub(crate) struct DraftFinding {
+    pub property: String,
+    pub signature: FailureSignature,
+}
+
 pub(crate) struct FindingDirs<'a> {
     campaign: &'a Campaign,
     out_dir: &'a OutputDir,
     earlier: BTreeMap<usize, EarlierFinding>,
     /// The numbers of the earlier findings that are still in `findings/`.
     untouched: RefCell<BTreeSet<usize>>,
+    /// This invocation's drafts, by number.
+    drafts: RefCell<BTreeMap<usize, DraftFinding>>,
     /// Whether the user asked to delete earlier findings instead of moving them.
     discard: bool,
     /// This invocation's `earlier-N` directory, chosen on first use.
@@ -67,6 +76,7 @@ impl<'a> FindingDirs<'a> {
             out_dir,
             untouched: RefCell::new(earlier.keys().copied().collect()),
             earlier,
+            drafts: RefCell::default(),
             discard,
             archive: OnceCell::new(),
         })
@@ -132,6 +142,24 @@ impl<'a> FindingDirs<'a> {
     /// Removes the reports that a finding had during the search.
     pub fn remove_early_reports(&self, number: usize) -> Result<(), OutputError> {
         self.out_dir.subdirectory(&name(number))?.remove(DOCUMENTS)
+    }
+
+    /// Records that the finding with this number is a draft.
+    pub fn add_draft(&self, number: usize, draft: DraftFinding) {
+        self.drafts.borrow_mut().insert(number, draft);
+    }
+
+    /// Deletes the drafts after the first `count` findings, unless they still wait for their final report.
+    /// Once minimization has merged two findings, the later ones move to lower numbers, and their drafts
+    /// would list them twice.
+    pub fn remove_finished_drafts(
+        &self,
+        count: usize,
+        is_waiting: impl Fn(&DraftFinding) -> bool,
+    ) -> Result<(), OutputError> {
+        let mut drafts = self.drafts.borrow_mut();
+        let mut finished = drafts.extract_if(count + 1.., |_, draft| !is_waiting(draft));
+        finished.try_for_each(|(number, _)| delete(&self.path(number)))
     }
 
     /// Keeps the first `count` findings. Of the rest, those from earlier invocations are archived.
@@ -214,4 +242,33 @@ fn numbered(dir: &Path) -> Vec<(usize, PathBuf)> {
         (format!("{number:03}") == name).then(|| (number, entry.path()))
     };
     dirs.filter_map(number).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::campaign::CampaignOptions;
+
+    #[test]
+    fn a_draft_is_deleted_once_its_failure_is_reported_under_a_lower_number() {
+        let temporary = tempfile::tempdir().unwrap();
+        let campaign = Campaign::new(CampaignOptions::default());
+        let out_dir = OutputDir::create(temporary.path()).unwrap();
+        let dirs = FindingDirs::for_new_search(&campaign, &out_dir, false).unwrap();
+        for (number, property) in (1..).zip(["first", "merged", "moved", "waiting"]) {
+            dirs.create(number).unwrap();
+            let draft = DraftFinding {
+                property: property.to_owned(),
+                signature: FailureSignature::default(),
+            };
+            dirs.add_draft(number, draft);
+        }
+
+        // The final report of "moved" has replaced the draft of "merged".
+        dirs.remove_finished_drafts(2, |draft| draft.property == "waiting")
+            .unwrap();
+
+        let exists = [1, 2, 3, 4].map(|number| dirs.path(number).exists());
+        assert_eq!(exists, [true, true, false, true]);
+    }
 }

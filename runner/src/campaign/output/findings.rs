@@ -47,10 +47,15 @@ fn collect(
         for path in entries(&own)?.into_iter().filter(|path| is_finding(path)) {
             let bytes = read_bounded(&path, MAX_FILE_BYTES).map_err(io::Error::other);
             let finding = bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-            findings.push(ListedFinding {
-                directory: dir.display().to_string(),
-                finding: finding.map_err(|source| ListFindingsError { path, source })?,
-            });
+            match finding {
+                Ok(finding) => findings.push(ListedFinding {
+                    directory: dir.display().to_string(),
+                    finding,
+                }),
+                // A running search deletes the findings that it has merged.
+                Err(_) if !path.exists() => {}
+                Err(source) => return Err(ListFindingsError { path, source }),
+            }
         }
     }
     for path in entries(dir)? {
@@ -60,7 +65,10 @@ fn collect(
                 .iter()
                 .any(|name| path.ends_with(name));
         if depth < MAX_DEPTH && path.is_dir() && !path.is_symlink() && !is_derived {
-            collect(&path, depth + 1, findings)?;
+            match collect(&path, depth + 1, findings) {
+                Err(error) if error.source.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
+            }
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::known::violations;
 use crate::campaign::minimize::{minimize_finding, report_single_fault};
-use crate::campaign::output::finding_dirs::FindingDirs;
+use crate::campaign::output::finding_dirs::{DraftFinding, FindingDirs};
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::minimize::Minimized;
@@ -147,6 +147,11 @@ impl<'a> FindingReporter<'a> {
                 .waiting_for("recording a finding", write)
             {
                 self.add(&mut report);
+                let draft = DraftFinding {
+                    property: finding.property.clone(),
+                    signature: finding.signature.clone(),
+                };
+                self.dirs.add_draft(finding.number, draft);
                 self.sweep
                     .campaign
                     .emit(CampaignEvent::Search(SearchEvent::Found {
@@ -185,6 +190,7 @@ impl<'a> FindingReporter<'a> {
             if failure.is_spare && is_full || !self.is_pending(failure) {
                 continue;
             }
+            self.remove_finished_drafts(&failures[index..])?;
             let waiting = failures[index + 1..]
                 .iter()
                 .filter(|later| !later.is_spare && self.is_pending(later));
@@ -226,6 +232,24 @@ impl<'a> FindingReporter<'a> {
             .truncate(reports.len())
             .classify(ErrorClass::Host)?;
         Ok(reports)
+    }
+
+    /// Deletes the drafts of all failures that have been reported or merged. `remaining` are the others.
+    fn remove_finished_drafts(
+        &self,
+        remaining: &[FailureCandidate<'_>],
+    ) -> Result<(), CampaignError> {
+        let is_waiting = |draft: &DraftFinding| {
+            remaining.iter().any(|failure| {
+                !failure.is_spare
+                    && failure.property == draft.property
+                    && failure.signature.is_none_or(|it| *it == draft.signature)
+                    && self.is_pending(failure)
+            })
+        };
+        self.dirs
+            .remove_finished_drafts(self.count, is_waiting)
+            .classify(ErrorClass::Host)
     }
 
     /// Whether an earlier finding has the same cause, as far as minimizing has shown.
