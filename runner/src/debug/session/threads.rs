@@ -153,12 +153,31 @@ impl DebugSession<'_> {
         if cpus[0].msrs.lstar == 0 {
             return Ok(ProcessTable::default());
         }
+        let focus = self.focused_vcpu(index);
+        let table = self.query_init(index, &cpus, focus)?;
+        // A running process that is missing may have crashed before init could list it.
+        let is_missing = |cpu: &CpuState| in_user_mode(cpu) && table.process_of(cpu).is_none();
+        if let (None, Some(vcpu)) = (focus, cpus.iter().position(is_missing)) {
+            let held = self.query_init(index, &cpus, Some(vcpu))?;
+            if held.process_of(&cpus[vcpu]).is_some() {
+                return Ok(held);
+            }
+        }
+        Ok(table)
+    }
+
+    /// Has init list the processes in a copy of the cluster. The thread on the vCPU `paused` does not run.
+    fn query_init(
+        &mut self,
+        index: usize,
+        cpus: &[CpuState],
+        paused: Option<usize>,
+    ) -> Result<ProcessTable, DebugError> {
         // In a child of init, this path is init's executable.
         let words = ["/proc/self/exe", "threads"].map(str::to_owned);
         let is_exact = self.plan.nodes[index].engine != EngineSetting::Kvm;
-        let focus = self.focused_vcpu(index);
         let (lines, spaces) = self.timeline.with_scratch_world(|world| {
-            if let Some(vcpu) = focus {
+            if let Some(vcpu) = paused {
                 world.modify(index, |machine| pause_thread(machine, vcpu))?;
             }
             world.set_probe(
@@ -195,7 +214,7 @@ impl DebugSession<'_> {
             match line {
                 ThreadListLine::Process(process) => table.processes.push(process),
                 ThreadListLine::Mapped(mapped) => table.mapped.push(mapped),
-                ThreadListLine::Thread(record) => table.threads.push(thread(record, space, &cpus)),
+                ThreadListLine::Thread(record) => table.threads.push(thread(record, space, cpus)),
             }
         }
         Ok(table)
@@ -208,7 +227,7 @@ impl DebugSession<'_> {
         if threads.is_empty() {
             return Err(DebugError::unavailable(format!(
                 "cannot list the threads of {node}: the node must be up, use chaosrun's init \
-                 and run a program"
+                 and run a program. If that program is about to crash, use `goto failure`"
             )));
         }
         let mut out = format!("{:>7} {:>7}  {:<16} state\n", "process", "thread", "name");
