@@ -104,6 +104,28 @@ fn assert_generators_pass(name: &str, client: &str, generators: &str) {
     sweep(file.path(), "every", "1..1", 0);
 }
 
+/// A member of Galera that has lost its quorum refuses the query with which the client checks its role.
+#[test]
+#[ignore = "takes a minute"]
+fn a_committed_write_has_not_failed_if_the_next_query_does() {
+    let base = scenario("benchmark/current/galera");
+    let file = tempfile::NamedTempFile::with_suffix(".kdl").unwrap();
+    let text = format!(
+        r#"scenario evicted schema=1 {{
+            include {base:?} without="faults,run"
+            workload set rate="100/s" concurrency=12 reads="20%" timeout="5s" maintenance=#false
+            faults {{
+                at "0s" {{ latency from=n2 to=n1 by="30ms"; latency from=n3 to=n1 by="30ms" }}
+                at "1s" {{ pause n1 for="1600ms" }}
+                quiet "12s"
+            }}
+            run duration="15s"
+        }}"#
+    );
+    std::fs::write(&file, text).unwrap();
+    sweep(file.path(), "evicted", "1..3", 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn etcd() {

@@ -272,4 +272,8 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "The time limit of a workload's final reads grows while they are repeated.",
     ),
+    (
+        4,
+        "An SQL operation is indefinite, not failed, if the check of its server's role fails after it.",
+    ),
 ];

@@ -363,7 +363,11 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
             }
             _ => self.statements(op).await,
         }?;
-        let is_primary = self.is_still_primary().await?;
+        // The operation has taken effect, whatever the server answers now.
+        let is_primary = self
+            .is_still_primary()
+            .await
+            .map_err(|error| ClientError::unknown(error.message()))?;
         self.target.confirm_role(is_primary).map(|()| result)
     }
 }
