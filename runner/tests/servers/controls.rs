@@ -38,6 +38,7 @@ controls! {
     lsm "lsm" { "earlier-sync" }
     lz4 "lz4" { "large-file" }
     minio "minio" { "patient-client" }
+    minio_missing "minio-missing" { "earlier-release" }
     openldap_replication "openldap-replication" { "frequent-checkpoints" }
     opensmtpd "opensmtpd" { "synchronous-disk" }
     persy "persy" { "no-pages" }

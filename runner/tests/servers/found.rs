@@ -82,6 +82,7 @@ failures! {
     lz4 "lz4" { "affected" => "the data is lost" }
     mbsync "mbsync" { "mbsync" => "incomplete journal entry" }
     minio "minio" { "undone-overwrite" => "read null" }
+    minio_missing "minio-missing" { "offline-drives" => "read null" }
     minisign "minisign" { "minisign" => "the key is lost" }
     mnesia "mnesia" { "mnesia" => "the record is lost" }
     mosquitto "mosquitto" { "mosquitto" => "the message is lost" }
