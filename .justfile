@@ -40,7 +40,7 @@ fuzz *arguments:
 
 # Fuzz the JIT against the interpreter for this many seconds of CPU time.
 hunt seconds='7200':
-    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --test system -- jit_fuzz --ignored --nocapture
+    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test-system -- jit_fuzz --ignored --nocapture
 
 # Regenerate the schemas and the references in docs/SCENARIOS.md, docs/COMMANDS.md and docs/COMPATIBILITY.md.
 docs:
@@ -51,5 +51,5 @@ docs:
 
 # Regenerate the golden results of the CPU and the unreleased machine model. Say in the commit why they changed.
 golden:
-    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test system golden::
+    CHAOSRUN_WRITE_GOLDEN=1 cargo test-system golden::
     CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test integration golden:: -- --include-ignored --skip release_does

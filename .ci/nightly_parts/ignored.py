@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from .common import install, run, skip
-from .tiers import CARGO_TEST, IgnoredTest, ignored_tests
+from .tiers import CARGO_TEST, CARGO_TEST_SYSTEM, IgnoredTest, ignored_tests
 
 # Tests that read a test suite of another project, by the variable that names its folder.
 SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUITE"}
@@ -60,7 +60,7 @@ def check(part: str, test: IgnoredTest) -> None:
     environment = {name: os.environ.get(name, value) for name, value in limits.items()}
     with tempfile.NamedTemporaryFile("r") as unchecked:
         environment["CHAOSRUN_NOT_CHECKED_LOG"] = unchecked.name
-        run(*CARGO_TEST, *test.selection, "--", "--ignored", "--exact", test.name, env=environment)
+        run(*test.command, *test.selection, "--", "--ignored", "--exact", test.name, env=environment)
         if reasons := unchecked.read().strip():
             skip(reasons)
 
@@ -69,7 +69,8 @@ def parts() -> dict[str, Callable[[], None]]:
     # The modules of the `integration` target are named like targets.
     tests = {
         f"test/{test.target}::{test.name}".replace("/integration::", "/").replace("::", "/", 1): test
-        for test in ignored_tests()
+        for command in [CARGO_TEST, CARGO_TEST_SYSTEM]
+        for test in ignored_tests(command)
         if test.tier == "nightly"
     }
     return {part: partial(check, part, tests[part]) for part in sorted(tests)}

@@ -5,7 +5,7 @@
 //! [`EAGER_JIT`] set. To debug a failure, set the variable yourself:
 //!
 //! ```text
-//! CHAOSRUN_TEST_EAGER_JIT=1 cargo test --release --test system paging::
+//! CHAOSRUN_TEST_EAGER_JIT=1 cargo test-system paging::
 //! ```
 
 use std::process::Command;

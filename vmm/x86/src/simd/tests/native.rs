@@ -1,9 +1,13 @@
 //! Test support: executes one SIMD instruction natively or through its primitive, from the same
 //! state.
 
+use std::mem::offset_of;
+
+use dynasmrt::x64::X64Relocation;
+use dynasmrt::{DynasmApi, VecAssembler, dynasm};
+use iced_x86::{Code, Encoder, Instruction, MemoryOperand, OpCodeOperandKind, Register};
+
 use super::super::{ImplicitSource, SimdFault, SimdFrame, SimdLocation, SimdOutput, prim, shape};
-use iced_x86::code_asm::*;
-use iced_x86::{Code, Instruction, MemoryOperand, OpCodeOperandKind, Register};
 
 /// The arithmetic flags: CF, PF, AF, ZF, SF, OF.
 const ARITHMETIC: u64 = 0x8d5;
@@ -117,44 +121,46 @@ impl HostSimd {
 
     /// Assembles the code that loads a [`SimdState`], executes `instr` and stores the machine.
     pub(super) fn assemble(&mut self, instr: Instruction) {
-        let mut a = CodeAssembler::new(64).unwrap();
-        let field = |offset: usize| rdi + offset as i32;
-        let at = |xmm: usize| core::mem::offset_of!(SimdState, xmm) + xmm * 16;
-        let at_mm = core::mem::offset_of!(SimdState, mm);
-        let at_gpr = core::mem::offset_of!(SimdState, gpr);
-        let at_flags = core::mem::offset_of!(SimdState, flags);
-        let at_csr = core::mem::offset_of!(SimdState, mxcsr);
-        let at_host = core::mem::offset_of!(SimdState, host_mxcsr);
-        a.stmxcsr(dword_ptr(field(at_host))).unwrap();
-        a.ldmxcsr(dword_ptr(field(at_csr))).unwrap();
-        for (register, i) in [(xmm0, 0), (xmm1, 1), (xmm2, 2)] {
-            a.movups(register, xmmword_ptr(field(at(i)))).unwrap();
-        }
-        for (register, i) in [(mm1, 0), (mm2, 1)] {
-            a.movq(register, qword_ptr(field(at_mm + 8 * i))).unwrap();
-        }
-        a.push(qword_ptr(field(at_flags))).unwrap();
-        a.popfq().unwrap();
-        for (register, i) in [(rax, 0), (rdx, 1), (rcx, 2)] {
-            a.mov(register, qword_ptr(field(at_gpr + 8 * i))).unwrap();
-        }
-        a.add_instruction(instr).unwrap();
-        for (register, i) in [(rax, 0), (rdx, 1), (rcx, 2)] {
-            a.mov(qword_ptr(field(at_gpr + 8 * i)), register).unwrap();
-        }
-        a.pushfq().unwrap();
-        a.pop(qword_ptr(field(at_flags))).unwrap();
-        for (register, i) in [(mm1, 0), (mm2, 1)] {
-            a.movq(qword_ptr(field(at_mm + 8 * i)), register).unwrap();
-        }
-        for (register, i) in [(xmm0, 0), (xmm1, 1), (xmm2, 2)] {
-            a.movups(xmmword_ptr(field(at(i))), register).unwrap();
-        }
-        a.emms().unwrap();
-        a.stmxcsr(dword_ptr(field(at_csr))).unwrap();
-        a.ldmxcsr(dword_ptr(field(at_host))).unwrap();
-        a.ret().unwrap();
-        let code = a.assemble(self.0 as u64).unwrap();
+        let xmm = offset_of!(SimdState, xmm) as i32;
+        let mm = offset_of!(SimdState, mm) as i32;
+        let gpr = offset_of!(SimdState, gpr) as i32;
+        let flags = offset_of!(SimdState, flags) as i32;
+        let mxcsr = offset_of!(SimdState, mxcsr) as i32;
+        let host_mxcsr = offset_of!(SimdState, host_mxcsr) as i32;
+        let mut encoder = Encoder::new(64);
+        encoder.encode(&instr, 0).unwrap();
+        let mut asm = VecAssembler::<X64Relocation>::new(0);
+        dynasm!(asm
+            ; .arch x64
+            ; stmxcsr [rdi + host_mxcsr]
+            ; ldmxcsr [rdi + mxcsr]
+            ; movups xmm0, [rdi + xmm]
+            ; movups xmm1, [rdi + xmm + 16]
+            ; movups xmm2, [rdi + xmm + 32]
+            ; movq mm1, QWORD [rdi + mm]
+            ; movq mm2, QWORD [rdi + mm + 8]
+            ; push QWORD [rdi + flags]
+            ; popfq
+            ; mov rax, [rdi + gpr]
+            ; mov rdx, [rdi + gpr + 8]
+            ; mov rcx, [rdi + gpr + 16]
+            ; .bytes encoder.take_buffer()
+            ; mov [rdi + gpr], rax
+            ; mov [rdi + gpr + 8], rdx
+            ; mov [rdi + gpr + 16], rcx
+            ; pushfq
+            ; pop QWORD [rdi + flags]
+            ; movq QWORD [rdi + mm], mm1
+            ; movq QWORD [rdi + mm + 8], mm2
+            ; movups [rdi + xmm], xmm0
+            ; movups [rdi + xmm + 16], xmm1
+            ; movups [rdi + xmm + 32], xmm2
+            ; emms
+            ; stmxcsr [rdi + mxcsr]
+            ; ldmxcsr [rdi + host_mxcsr]
+            ; ret
+        );
+        let code = asm.finalize().unwrap();
         assert!(code.len() <= 4096);
         // SAFETY: the page is writable, as large as this, and nothing executes it now.
         unsafe { core::ptr::copy_nonoverlapping(code.as_ptr(), self.0, code.len()) };

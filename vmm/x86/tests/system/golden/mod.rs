@@ -10,7 +10,7 @@
 //! Do that only after an intended change to the guests or to an instruction's behavior.
 //!
 //! ```text
-//! CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test system golden::
+//! CHAOSRUN_WRITE_GOLDEN=1 cargo test-system golden::
 //! ```
 
 mod chain;

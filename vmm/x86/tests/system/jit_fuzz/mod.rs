@@ -13,7 +13,7 @@
 //! programs. The ignored test `campaign` runs for `CHAOSRUN_HUNT_SECONDS` of CPU time:
 //!
 //! ```text
-//! CHAOSRUN_HUNT_SECONDS=7200 cargo test --release --test system -- \
+//! CHAOSRUN_HUNT_SECONDS=7200 cargo test-system -- \
 //!     jit_fuzz --ignored --nocapture
 //! ```
 
