@@ -1,5 +1,6 @@
 """What the parts share: running commands, and building commits of the project."""
 
+import json
 import os
 import shlex
 import shutil
@@ -75,7 +76,7 @@ def present_profile(folder: Path) -> list[str]:
     """The cargo options that make an old commit optimize only what the checkout does, which saves most of
     its build time. Guests are built by another cargo process, so they keep their bytes."""
 
-    def overrides(root: Path) -> dict[str, dict[str, int]]:
+    def overrides(root: Path) -> dict[str, dict[str, int | str]]:
         return dict(tomllib.loads((root / "Cargo.toml").read_text())["profile"]["release"].get("package", {}))
 
     locked = {package["name"] for package in tomllib.loads((folder / "Cargo.lock").read_text())["package"]}
@@ -83,7 +84,7 @@ def present_profile(folder: Path) -> list[str]:
     settings = ["opt-level=0", "debug=false", "lto=false"]
     for name, keys in packages.items():
         if name.partition("@")[0] in locked:
-            settings += [f'package."{name}".{key}={value}' for key, value in keys.items()]
+            settings += [f'package."{name}".{key}={json.dumps(value)}' for key, value in keys.items()]
     return ['--config=build.rustflags=["-Clto=off"]', *(f"--config=profile.release.{it}" for it in settings)]
 
 
