@@ -63,16 +63,19 @@ fn bad_weather() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn partitions() {
     passes("05-partitions.kdl", &[]);
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn crashes_and_disks() {
     passes("06-crashes-and-disks.toml", &[]);
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn clocks_and_timers() {
     passes("07-clocks-and-timers.kdl", &[]);
 }

@@ -48,6 +48,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn disabled_sdk_leaves_nothing_behind_and_evaluates_nothing() {
     let (with, output_with) = example(&[]);
     let (without, output_without) = example(&["--features", "disabled"]);

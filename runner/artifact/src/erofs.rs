@@ -263,6 +263,7 @@ mod tests {
     use crate::initrd::Compression;
 
     #[test]
+    #[ignore = "merge: takes seconds"]
     fn a_damaged_image_is_read_or_refused() {
         let (mut tree, file) = (Initrd::new(), tempfile::NamedTempFile::new().unwrap());
         tree.file("d/file", 0o640, vec![7; 20]).unwrap();

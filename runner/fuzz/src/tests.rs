@@ -14,6 +14,7 @@ fn machine_targets_survive_mutated_seeds() {
 
 #[cfg(feature = "files")]
 #[test]
+#[ignore = "merge: takes seconds"]
 fn file_targets_survive_mutated_seeds() {
     files::TARGETS.iter().for_each(seeded::run);
 }

@@ -33,24 +33,37 @@ pub const MILLI: u64 = 1_000_000;
 /// }
 /// ```
 ///
-/// The tests are in the merge tier, unless `default_tier` precedes a base that does not boot `tiny`.
+/// The tests are in the merge tier. If `default_tier` precedes a base that does not boot `tiny`, the first
+/// of them is in the default tier.
 macro_rules! faults {
-    (@tier $tier:meta, $base:expr; $($kind:literal => $name:ident, $faults:literal $(- $control:literal)?,
-        |$with:ident, $without:ident| $body:block)+) => {
+    (@tiers $first:meta, $others:meta, $base:expr; $($kind:literal => $name:ident,
+        $faults:literal $(- $control:literal)?, |$with:ident, $without:ident| $body:block)+) => {
         /// The fault kinds that this module tests.
         pub const TESTED: &[&str] = &[$($kind),+];
+        faults!(@tests $first, $others, $($name {
+            let control = concat!("" $(, $control)?);
+            let ($with, $without) = crate::faults::pair::pair($base, $kind, $faults, control);
+            $body
+        })+);
+    };
+    (@tests $first:meta, $others:meta, $name:ident $body:block $($other:ident $other_body:block)*) => {
+        #[test]
+        #[$first]
+        fn $name() $body
         $(
             #[test]
-            #[$tier]
-            fn $name() {
-                let control = concat!("" $(, $control)?);
-                let ($with, $without) = crate::faults::pair::pair($base, $kind, $faults, control);
-                $body
-            }
-        )+
+            #[$others]
+            fn $other() $other_body
+        )*
     };
-    (default_tier $($rest:tt)+) => { faults!(@tier cfg(test), $($rest)+); };
-    ($($rest:tt)+) => { faults!(@tier ignore = "merge: needs the tiny kernel", $($rest)+); };
+    (default_tier $($rest:tt)+) => {
+        faults!(@tiers cfg(test), ignore = "merge: takes seconds", $($rest)+);
+    };
+    ($($rest:tt)+) => {
+        faults!(
+            @tiers ignore = "merge: needs the tiny kernel", ignore = "merge: needs the tiny kernel", $($rest)+
+        );
+    };
 }
 pub(crate) use faults;
 

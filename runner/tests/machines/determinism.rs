@@ -153,6 +153,7 @@ fn three_boots_of_debian_with_one_vcpu_are_equal() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn three_boots_of_debian_with_four_vcpus_are_equal() {
     boots_are_equal("debian", 4, 3);
 }

@@ -268,6 +268,7 @@ fn gdb_finds_a_program_and_its_libraries_by_itself() {
 }
 
 #[test]
+#[ignore = "merge: fetches gdb"]
 fn gdb_shows_the_backtrace_of_a_failed_assertion_in_a_crate() {
     let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let out = scratch.path().join("out");

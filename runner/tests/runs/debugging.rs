@@ -261,6 +261,7 @@ fn debugger_commands_have_json_output() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_frame_command_seeks_forwards_and_backwards() {
     let project = ScratchDir::new();
     let scenario = concat!(

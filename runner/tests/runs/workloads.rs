@@ -30,6 +30,7 @@ fn project(generators: &str, bug: &str, keys: &str, [load, quiet]: [u32; 2]) -> 
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_generator_passes_a_correct_store_and_catches_forgotten_writes() {
     for (bug, code, verdict) in [
         ("none", PASSED, "pass"),
@@ -45,6 +46,7 @@ fn every_generator_passes_a_correct_store_and_catches_forgotten_writes() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn replicas_that_differ_fail_only_after_enough_time() {
     for (quiet, code, verdict) in [
         (10, PROPERTY_FAILED, "fail"),
@@ -67,6 +69,7 @@ fn a_final_read_may_take_longer_than_the_timeout_but_must_end() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn maintenance_passes_only_if_the_actions_and_the_servers_check_succeed() {
     let run = |bug| {
         project(
@@ -121,6 +124,7 @@ fn a_server_that_shared_the_writes_must_take_them_again() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn answers_that_need_no_data_are_no_evidence() {
     for (generator, bug, words) in [
         ("queue", "absent", "never reached n2"),
@@ -158,6 +162,7 @@ fn a_broken_adapter_is_reported() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn the_seed_decides_the_mix_and_the_history() {
     let project = project("set", "none", "", [1, 2]);
     let run = |seed, jobs| {
@@ -211,6 +216,7 @@ fn each_generator_catches_the_bugs_that_the_manual_lists_in_one_seed() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn unusual_but_correct_stores_pass() {
     for (bug, keys) in [("quotes", ""), ("slow", "timeout=\"300ms\"")] {
         let result = project("set", bug, &format!("rate=\"50/s\" {keys}"), [2, 4]).run(&[]);
@@ -221,6 +227,7 @@ fn unusual_but_correct_stores_pass() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_connection_leaves_a_follower_that_refuses_writes() {
     let project = project("set", "follower", "rate=\"50/s\"", [1, 3]);
     let scenario = std::fs::read_to_string(project.path("test.kdl")).unwrap();

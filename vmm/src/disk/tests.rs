@@ -513,6 +513,7 @@ fn lazy_and_in_memory_bases_behave_the_same() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_terabyte_of_zeros_costs_nothing_to_have_to_hash_and_to_discard() {
     const TERABYTE: u64 = 1 << 40;
     let content = SparseBacking::new(TERABYTE / 2, vec![1; 2 * PAGE as usize], TERABYTE);

@@ -121,6 +121,7 @@ fn nesting_of_any_depth_is_refused() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn large_files_of_mistakes_end_in_bounded_time() {
     for language in [ScenarioSyntax::Kdl, ScenarioSyntax::Toml] {
         for piece in [

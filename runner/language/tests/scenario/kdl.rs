@@ -163,6 +163,7 @@ fn shown_value(value: &TreeValue) -> String {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn valid_kdl_parses_the_same_at_every_size() {
     for (text, meaning) in GOOD {
         for text in sizes(text) {
@@ -175,6 +176,7 @@ fn valid_kdl_parses_the_same_at_every_size() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn invalid_kdl_gets_the_same_errors_at_every_size() {
     for text in BAD {
         let errors = |text: &str| -> Vec<String> {
@@ -254,6 +256,7 @@ fn every_error_has_a_span_and_a_message() {
 
 /// These inputs would cost the `kdl` crate a stack frame, or double its time, for each repetition.
 #[test]
+#[ignore = "merge: takes seconds"]
 fn pathological_input_never_reaches_the_kdl_crate() {
     let deep = |n: usize, open: &str, close: &str| open.repeat(n) + "x" + &close.repeat(n);
     for (text, good) in [

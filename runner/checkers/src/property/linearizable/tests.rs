@@ -181,6 +181,7 @@ fn inject_stale_read(ops: &mut [ClientOperation]) -> usize {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn histories_of_many_clients_are_decided() {
     for model in [
         HistoryModel::Register,

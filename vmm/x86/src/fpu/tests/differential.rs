@@ -192,6 +192,7 @@ fn compare(bytes: [u8; 2], rounds: u64, failures: &mut Vec<String>, quirks: &mut
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_exact_instruction_agrees_with_the_host() {
     let rounds = std::env::var("CHAOSRUN_X87_ROUNDS")
         .ok()

@@ -149,6 +149,7 @@ fn approximate(code: Code) -> bool {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_form_matches_the_host_cpu() {
     vendor::announce();
     let mut native = HostSimd::new();

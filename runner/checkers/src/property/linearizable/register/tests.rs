@@ -69,6 +69,7 @@ fn small(rng: &mut TestXorshift) -> Vec<TimedOp> {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn every_search_agrees_with_one_that_tries_all_orders() {
     let mut rng = TestXorshift(0x1234_5678_9abc_def1);
     let mut with_order = 0;

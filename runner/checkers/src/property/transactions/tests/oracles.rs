@@ -90,6 +90,7 @@ fn compare_with_adya(kind: Kind, workload: adya::Workload, model: CheckedModel) 
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn list_verdicts_agree_with_adya() {
     let only_ours = compare_with_adya(
         Kind::ListAppend,
@@ -101,6 +102,7 @@ fn list_verdicts_agree_with_adya() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn register_verdicts_agree_with_adya() {
     let only_ours = compare_with_adya(
         Kind::RwRegister,
