@@ -196,7 +196,7 @@ fn gdb_opens_at_a_json_assertion_and_steps_over_system_calls() {
 #[ignore = "merge: needs the tiny kernel"]
 fn a_thread_that_is_about_to_crash_is_listed() {
     let suspect = Suspect::new("crash", "", "");
-    let answers = suspect.json("debug out", "goto failure\nstep n --back\nthreads n");
+    let answers = suspect.json("debug out", "goto call\nstep n --back\nthreads n");
     let threads = answers[2].as_array().unwrap();
     assert!(
         threads.iter().any(|thread| thread["processor"].is_u64()),

@@ -227,7 +227,7 @@ impl DebugSession<'_> {
         if threads.is_empty() {
             return Err(DebugError::unavailable(format!(
                 "cannot list the threads of {node}: the node must be up, use chaosrun's init \
-                 and run a program. If that program is about to crash, use `goto failure`"
+                 and run a program. If that program has crashed, use `goto call`"
             )));
         }
         let mut out = format!("{:>7} {:>7}  {:<16} state\n", "process", "thread", "name");
