@@ -21,7 +21,14 @@ MOVED_MODULES = {
     "chaosrun-simulator": {"chaosrun": ["explore"]},
     "chaosrun-judge": {"chaosrun-checkers": ["property"], "chaosrun-outcome": ["outcome"]},
 }
-FOREIGN_ALIASES = {"run": ["report"], "defect": ["Running"]}
+FOREIGN_ALIASES = {
+    "run": ["report"],
+    "defect": ["Running"],
+    "assertions": ["Assertions"],
+    "ground": ["Source", "Trouble"],
+    "search": ["Shown"],
+    "trials": ["Trial", "Trials", "Tried"],
+}
 # A `CheckResult` is a property's entry in the report, before it is given its place there.
 MIRRORS = r" in \S*runner/(language/src/(plan|scenario)/|\w+/src/(outcome/|property/check_result\.rs))"
 GROWTH = ("constructible_struct_adds_field:", "enum_variant_added:", "enum_struct_variant_field_added:")

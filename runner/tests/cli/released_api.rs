@@ -27,6 +27,28 @@ fn storms_and_ambushes_are_set_independently() {
     assert!(!tape.has_storms() && tape.has_ambushes());
 }
 
+/// The semver check cannot follow these, because they name types of another crate.
+#[test]
+fn aliases_in_explore_name_the_executors_types() {
+    use std::any::type_name;
+
+    use chaosrun::executor;
+    use chaosrun::explore::{assertions, ground, search, trials};
+
+    macro_rules! assert_same {
+        ($($old:ty = $new:ty;)*) => { $(assert_eq!(type_name::<$old>(), type_name::<$new>());)* };
+    }
+    assert_same! {
+        assertions::Assertions = executor::AssertionCounts;
+        ground::Source = executor::ClusterSpec;
+        ground::Trouble = executor::ExecutorError;
+        search::Shown = executor::BranchSummary;
+        trials::Trial = executor::TrialRequest;
+        trials::Trials = executor::TrialExecutor;
+        trials::Tried = executor::TrialBatchResult;
+    }
+}
+
 /// The semver check cannot see these, because they join a module of another crate.
 #[test]
 fn aliases_of_other_crates_items_still_exist() {
