@@ -120,6 +120,7 @@ fn redis() {
 }
 
 #[test]
+#[ignore = "merge: the test of the README runs it too"]
 fn raft() {
     passes("raft.kdl", &[]);
 }

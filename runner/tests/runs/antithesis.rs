@@ -40,6 +40,7 @@ fn run_calls(nodes: &[(&str, &str)], guest: &str, more: &str) -> (Project, RunRe
 const ONE_SECOND: &str = r#"properties { assertions }; run duration="1s" stop-on-failure=#false"#;
 
 #[test]
+#[ignore = "merge: fetches two C libraries"]
 fn the_library_is_heard_from_threads_children_and_signal_handlers() {
     for (argument, code, verdict) in [("good", PASSED, "pass"), ("bad", PROPERTY_FAILED, "fail")] {
         let commands = [

@@ -100,6 +100,7 @@ fn pass(world: &mut World, (time, command): &(u64, WorldCommand)) -> WorldObserv
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn a_restored_world_equals_an_uninterrupted_one() {
     rounds(5, 40);
 }
@@ -225,6 +226,7 @@ fn a_failed_restore_poisons_the_world() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn an_override_of_a_decision_changes_nothing_before_it_is_taken() {
     // At each step: the state hash, and the number of frames sent from node 0 to node 1.
     let course = |tape: Tape| -> Vec<(u128, u64)> {

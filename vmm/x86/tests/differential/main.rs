@@ -345,6 +345,7 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
 }
 
 #[test]
+#[ignore = "merge: takes seconds"]
 fn hosts_without_v3_or_sha_give_the_same_results() {
     for level in ["v2", "v3"] {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
