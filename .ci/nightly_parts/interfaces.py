@@ -169,8 +169,9 @@ def split(package: str, baseline: Any) -> Iterator[tuple[str, Any]]:
         return taken
 
     # runner/tests/cli/released_api.rs checks these aliases, which `chaosrun` adds to other crates' items.
+    has_aliases = package in ("chaosrun", "chaosrun-simulator")
     for item in index.values():
-        if package == "chaosrun" and "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
+        if has_aliases and "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
             items = ((child, index[str(child)]) for child in children(item))
             names = ((child, it["name"] or it["inner"].get("use", {}).get("name")) for child, it in items)
             children(item)[:] = [child for child, name in names if name not in FOREIGN_ALIASES[item["name"]]]
