@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .common import RELEASES, ROOT, WORK, current, output, release, require, run, sources
+from .common import RELEASES, WORK, current, output, release, require, run, sources
 
 # The crates that all releases agree on. The others changed after the first.
 SDK = ["chaosrun-sdk"]
@@ -195,7 +195,9 @@ def split(package: str, baseline: Any) -> Iterator[tuple[str, Any]]:
 
 
 def check_crates(commits: list[str]) -> None:
-    now, broken = rustdoc(ROOT, libraries()), []
+    # The checkout's files are older than the last run's results, which cargo would take for theirs.
+    now = rustdoc(sources("HEAD", WORK / "sources" / "HEAD"), libraries())
+    broken = []
     for commit in commits:
         manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
         crates = SDK if commit == RELEASES[0] else [name for name in now if f'"{name}"' in manifests]
