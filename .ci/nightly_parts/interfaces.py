@@ -27,6 +27,7 @@ FOREIGN_ALIASES = {
     "assertions": ["Assertions"],
     "ground": ["Source", "Trouble"],
     "search": ["Shown"],
+    "explore_search": ["Shown"],
     "trials": ["Trial", "Trials", "Tried"],
 }
 # A `CheckResult` is a property's entry in the report, before it is given its place there.
