@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::outside::browser::{Browser, address};
 use crate::program;
 
-/// What a search's dashboard and report open on.
+/// What a search's dashboard opens on.
 const SEARCH_OVERVIEW: [&str; 3] = ["#findings td", "#growth polyline", "#call-sites p"];
 
 /// A child process that is killed on drop.
@@ -109,7 +109,11 @@ fn the_dashboard_follows_a_search_from_start_to_report() {
     let report = address(&dir.path().join("out/report.html"));
     browser.open(&report);
     browser.wait("document.querySelector('#properties')");
-    browser.assert_on_first_screen(&SEARCH_OVERVIEW);
+    // The report starts with the finding, and has the rest of the overview further down.
+    browser.assert_on_first_screen(&["#findings td", "#failure .schedule time"]);
+    for selector in SEARCH_OVERVIEW {
+        browser.wait(&format!("document.querySelector('{selector}')"));
+    }
     assert_eq!(browser.errors(&report), [""; 0]);
 }
 
