@@ -32,6 +32,7 @@ PROGRAMS = {
     "::skiff": {"protoc": "protobuf-compiler"},
     "templates_of_adapters": {"go": "golang-go"},
     "runs/promises::": {"go": "golang-go"},
+    "programs_of_other_runtimes": {"javac": "default-jdk-headless", "ruby": "ruby"},
     "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
     "hashicorp_raft": HASHICORP_RAFT,
     "published_bugs_notice": HASHICORP_RAFT,
