@@ -61,6 +61,14 @@ in
     initrd = mkChaosTest {
       name = "initrd";
       initrd = initrd-demo;
+      # The demo records the history of its own bank, and one that nothing checks is inconclusive.
+      vms = 1;
+      settings.properties.linearizable = [
+        {
+          name = "bank";
+          model = "register";
+        }
+      ];
     };
     format = pkgs.runCommand "chaosrun-format" { nativeBuildInputs = [ pkgs.rustfmt ]; } ''
       find ${chaosrun.src} -name '*.rs' -exec rustfmt --check --edition 2024 {} +

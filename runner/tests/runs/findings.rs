@@ -38,7 +38,10 @@ fn a_race_on_wrapping_queue_counters_is_found() {
     kernel "tiny"
     guest "demo" crate="{}" {{ args "--iterations" "2000" "--threads" "4" "--position-bits" "{bits}"; }}
     node "n1" {{ guest "demo"; memory "64MiB"; vcpus 4; interleave "races"; }}
-    properties {{ always "a slot is claimed with the ticket that it has"; }}
+    properties {{
+        always "a slot is claimed with the ticket that it has"
+        linearizable "bank" model="register"
+    }}
     run duration="2s"
     explore mode="schedule" rounds=10 checkpoint-every="100ms"
 }}"#,
