@@ -59,8 +59,10 @@ fn merged_sweeps_and_searches_equal_those_of_one_machine() {
             PASSED,
         ),
     ] {
-        let expected =
+        let mut expected =
             OutputFiles::take(invoke(&project, &format!("{command} --out out")).exits(code));
+        // The command to resume is that of each shard.
+        expected.0.remove("/command.json");
         (1..=3).for_each(|number| drop(shard(&project, command, number, 3)));
         expected.assert_same(merge(&project).exits(code));
     }
