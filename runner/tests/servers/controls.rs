@@ -47,7 +47,7 @@ controls! {
     r_nacos "r-nacos" { "follower" }
     r_nacos_log "r-nacos-log" { "no-boundary" }
     seaweedfs "seaweedfs" { "late-reply" }
-    skiff "skiff" { "short-partition", "one-follower" }
+    skiff "skiff" { "slow-network", "one-follower" }
     tansu "tansu" { "one-connection" }
     taskiq "taskiq" { "patched" }
     tdb "tdb" { "no-pages" }
