@@ -334,7 +334,9 @@ fn a_kept_scenario_has_the_commands_and_outlives_the_output() {
             0o644,
             text.replace("test.kdl", "base.kdl"),
         );
-        run(&project, &[]).has_verdict("nothing is lost", "fail");
+        run(&project, &[])
+            .exits(PROPERTY_FAILED)
+            .prints("✗ nothing is lost");
     }
 }
 
