@@ -90,6 +90,10 @@ const REFUSALS: &[Refusal] = &[
             check(project, &format!("{text}//{padding}\n"))
         },
     ),
+    beyond("size of a lock", "is larger than", |project, bytes| {
+        write(project, "test.kdl.lock", &"#".repeat(bytes as usize));
+        check(project, &scenario("", ""))
+    }),
     beyond("nesting of blocks", "nested more than", |project, depth| {
         check(
             project,
@@ -278,9 +282,13 @@ const REFUSALS: &[Refusal] = &[
     }),
 ];
 
-/// The rows without an exit code, each with the file and name of its constant. Their effects are
-/// tested next to that code.
+/// The other rows, each with the file and name of its constant.
 const CONSTANTS: &[(&str, &str, &str)] = &[
+    (
+        "earlier kernels tried for a file of 678e370",
+        "artifact/src/debian/exact.rs",
+        "EARLIER_MAX",
+    ),
     (
         "`setting` blocks",
         "language/src/scenario/settings.rs",
@@ -531,20 +539,30 @@ fn constant(file: &str, name: &str) -> u64 {
     }
 }
 
+/// The rows for input that chaosrun refuses.
+fn refused_rows() -> Vec<Row> {
+    let mut rows = rows();
+    rows.retain(|row| row.exit.is_some() && !has_constant(row));
+    rows
+}
+
+fn has_constant(row: &Row) -> bool {
+    CONSTANTS.iter().any(|(name, ..)| *name == row.name)
+}
+
 #[test]
-#[ignore = "takes over 10 CPU seconds"]
-fn every_limit_with_an_exit_code_is_refused_just_beyond_its_maximum() {
-    let rows: Vec<Row> = rows()
-        .into_iter()
-        .filter(|row| row.exit.is_some())
-        .collect();
-    let documented: Vec<&str> = rows.iter().map(|row| row.name).collect();
+fn every_documented_refusal_has_an_input_that_provokes_it() {
     assert_eq!(
-        documented,
+        Vec::from_iter(refused_rows().iter().map(|row| row.name)),
         Vec::from_iter(REFUSALS.iter().map(|refusal| refusal.name))
     );
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn oversized_input_is_refused_just_beyond_its_maximum() {
     let mut wrong = Vec::new();
-    for (row, refusal) in rows.iter().zip(REFUSALS) {
+    for (row, refusal) in refused_rows().iter().zip(REFUSALS) {
         let mut expect = |size, code, error: &str| {
             let project = Project::new("");
             let result = capped(&project, MEMORY_CAP, &(refusal.input)(&project, size));
@@ -565,7 +583,9 @@ fn every_limit_with_an_exit_code_is_refused_just_beyond_its_maximum() {
 
 #[test]
 fn every_other_limit_is_documented_with_the_value_of_its_constant() {
-    let rows = rows().into_iter().filter(|row| row.exit.is_none());
+    let rows = rows()
+        .into_iter()
+        .filter(|row| row.exit.is_none() || has_constant(row));
     let documented: BTreeSet<_> = rows.map(|row| (row.name, row.maximum)).collect();
     let value = |&(row, file, name)| (row, constant(file, name));
     let actual: BTreeSet<_> = CONSTANTS.iter().map(value).collect();
