@@ -130,7 +130,7 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
             project.chaosrun(&["resume", "out", "-j1", "--stop-after=0", "--rounds=100000"]);
         command.stdout(Stdio::null());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        wait_for(&mut child, "round");
+        wait_for(&mut child, "timeline");
         let kill = format!("kill -{signal} {}", child.id());
         assert!(
             std::process::Command::new("sh")
