@@ -52,7 +52,9 @@ fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigge
     let file = project.path("test.kdl");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replace("\"early\"", "\"unsynced\"")).unwrap();
-    check_fix().exits(INCONCLUSIVE).prints("did not strike");
+    check_fix()
+        .exits(INCONCLUSIVE)
+        .prints("only 0 of those that failed still inject their faults");
 }
 
 #[test]
