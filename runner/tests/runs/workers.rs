@@ -205,8 +205,7 @@ fn a_search_survives_the_loss_of_a_worker_the_store_and_the_coordinator() {
     let expected = OutputFiles::take(project.run(&[]).exits(PROPERTY_FAILED));
     let server = LoopbackNats::new("");
     let (first, _second, port) = (server.worker("1"), server.worker("1"), server.port);
-    let args = ["test.kdl", "--out=out", "--lease=2s", "--on", &server.url];
-    let coordinator = Daemon::start(|_| project.chaosrun(&args));
+    let coordinator = Daemon::start(|_| project.command(&["--lease=2s", "--on", &server.url]));
     let reach = |epoch| {
         coordinator.wait_until(|| {
             (epoch..99).any(|it| project.path(&format!("out/islands/{it}-0.state")).exists())
