@@ -61,7 +61,7 @@ in
     initrd = mkChaosTest {
       name = "initrd";
       initrd = initrd-demo;
-      # The demo records the history of its own bank, and one that nothing checks is inconclusive.
+      # The demo records a history of its bank. A run with an unchecked history is inconclusive.
       vms = 1;
       settings.properties.linearizable = [
         {

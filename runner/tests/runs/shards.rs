@@ -61,7 +61,7 @@ fn merged_sweeps_and_searches_equal_those_of_one_machine() {
     ] {
         let mut expected =
             OutputFiles::take(invoke(&project, &format!("{command} --out out")).exits(code));
-        // The command to resume is that of each shard.
+        // Each shard records its own command for `resume`. The merged output has no such file.
         expected.0.remove("/command.json");
         (1..=3).for_each(|number| drop(shard(&project, command, number, 3)));
         expected.assert_same(merge(&project).exits(code));

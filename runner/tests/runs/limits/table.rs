@@ -282,7 +282,7 @@ const REFUSALS: &[Refusal] = &[
     }),
 ];
 
-/// The other rows, each with the file and name of its constant.
+/// The rows that no input in `REFUSALS` provokes, each with the file and name of its constant.
 const CONSTANTS: &[(&str, &str, &str)] = &[
     (
         "earlier kernels tried for a file of 678e370",
