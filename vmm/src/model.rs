@@ -24,8 +24,10 @@ pub enum MachineModel {
     V2,
     /// The behavior of release eecdd3a2.
     V3,
-    /// The model of new runs.
+    /// The behavior of release 355ac5a7.
     V4,
+    /// The model of new runs.
+    V5,
 }
 
 /// A model number that this build does not implement.
@@ -38,7 +40,7 @@ pub struct UnknownModel(pub u32);
 
 impl MachineModel {
     /// All models, oldest first. `.ci/release --open-model` extends this list.
-    const ALL: [Self; NEWEST_MODEL as usize] = [Self::V1, Self::V2, Self::V3, Self::V4];
+    const ALL: [Self; NEWEST_MODEL as usize] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
 
     /// The model of new runs.
     pub const NEWEST: Self = Self::ALL[Self::ALL.len() - 1];

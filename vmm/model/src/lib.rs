@@ -14,10 +14,10 @@ pub use rules::{GUEST_PROGRAM_CHANGES, ModelRule};
 pub const FIRST_MODEL: u32 = 1;
 
 /// The model of new runs. `.ci/release --open-model` raises it.
-pub const NEWEST_MODEL: u32 = 4;
+pub const NEWEST_MODEL: u32 = 5;
 
 /// The model of the latest release. A later model may differ between two builds. `.ci/release` raises it.
-pub const LAST_RELEASED_MODEL: u32 = 3;
+pub const LAST_RELEASED_MODEL: u32 = 4;
 
 impl ModelRule {
     /// Whether the model with this number has the rule.
