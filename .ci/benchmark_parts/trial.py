@@ -1,5 +1,6 @@
 """Runs chaosrun until its first failure, and measures the CPU time."""
 
+import functools
 import json
 import os
 import re
@@ -35,9 +36,16 @@ class Result:
     runs: int = 0
 
 
-def arguments(subject: Subject, method: str, number: int) -> list[str]:
+@functools.cache
+def single_runs(binary: Path) -> list[str]:
+    """The options for one thread, and for running each seed once. A baseline may predate their names."""
+    text = subprocess.run([binary, "run", "--help"], capture_output=True, text=True, check=True).stdout
+    return ["--jobs", "1", "--check-determinism" if "--check-determinism" in text else "--replay", "none"]
+
+
+def arguments(binary: Path, subject: Subject, method: str, number: int) -> list[str]:
     seed = number * SEEDS_PER_TRIAL + 1
-    common = [*subject.selection(), "--jobs", "1", "--replay", "none"]
+    common = [*subject.selection(), *single_runs(binary)]
     if method == "seeds":
         return ["run", *common, "--seeds", f"{seed}..{seed + SEEDS_PER_TRIAL - 1}", "--fail-fast"]
     only = ["--techniques", method] if method in TECHNIQUES else []
@@ -82,7 +90,7 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
     subject = with_settings(binary, subject, number)
     with tempfile.TemporaryDirectory() as directory:
         out, log = Path(directory) / "out", Path(directory) / "log"
-        command = [str(binary), *arguments(subject, method, number), "--out", str(out)]
+        command = [str(binary), *arguments(binary, subject, method, number), "--out", str(out)]
         with log.open("w") as file:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
         try:
@@ -106,7 +114,7 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
 def warm_up(binary: Path, subject: Subject) -> None:
     """Builds the guests and caches their boots, so that no trial pays for them."""
     with tempfile.TemporaryDirectory() as out:
-        command = [str(binary), "run", *subject.selection(), "--replay", "none", "--jobs", "1", "--out", out]
+        command = [str(binary), "run", *subject.selection(), *single_runs(binary), "--out", out]
         ended = subprocess.run(command, capture_output=True, text=True)
     if ended.returncode not in (0, PROPERTY_FAILED):
         raise SystemExit(f"`{shlex.join(command)}` failed:\n{ended.stdout}{ended.stderr}")

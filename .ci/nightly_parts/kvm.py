@@ -21,7 +21,7 @@ def prepare() -> tuple[Path, Path]:
     emulated_host.prepare()
     run("gcc", "-static", "-O1", "-o", empty(folder / "root") / "init", ROOT / "guests/software/clocks.c")
     for scenario in PAIR, RAFT:
-        run(program, scenario, "--engine", "exact", "--replay", "none", "--out", folder / "exact")
+        run(program, scenario, "--engine", "exact", "--check-determinism", "none", "--out", folder / "exact")
     return program, folder
 
 
@@ -40,10 +40,10 @@ def single_machines() -> None:
     script = f"""
         {program} {BOOT}' {PATIENCE} debian root 2>&1 | tee debian.log
         for name in a b; do
-            {program} trace live --no-children --output $name.jsonl -- \\
+            {program} kvm-trace live --no-children --out $name.jsonl -- \\
                 {program} {BOOT}' {PATIENCE} tiny-kvm root 2>&1 | tee $name.log
         done
-        {program} trace verify a.jsonl b.jsonl --ignore-host-exits
+        {program} kvm-trace diff a.jsonl b.jsonl --ignore-host-exits
         {program} {BOOT} -- spin' tiny-kvm root 2>&1 | tee spin.log || test $? = 6
     """
     emulated_host.execute(folder, script, shift=None)
@@ -56,7 +56,7 @@ def repetition() -> None:
     program, folder = prepare()
     hashes = []
     for shift, options in (None, "--runs 2 --restore"), (0, "--runs 4"), (2, "--runs 4"):
-        script = f"{program} verify {PAIR} {options} {PATIENCE} 2>&1 | tee verify.log"
+        script = f"{program} check-determinism {PAIR} {options} {PATIENCE} 2>&1 | tee verify.log"
         emulated_host.execute(folder, script, shift)
         hashes += re.findall(r"run \d+: (\w+) after", (folder / "verify.log").read_text())
     require(len(hashes) == 10 and len(set(hashes)) == 1, f"ten runs have one state hash: {hashes}")

@@ -55,7 +55,7 @@ def record(binary: Path, work: Path, parallel: int) -> list[Recording]:
     def one(scenario: str, seed: int) -> Recording:
         out = work / "recordings" / f"{scenario}-{seed}"
         if not (out / "packed.crr").exists():
-            options = [f"--seed={seed}", f"--out={out}", "--record", "--replay=none"]
+            options = [f"--seed={seed}", f"--out={out}", "--record", "--check-determinism=none"]
             run(binary, "run", f"{scenario}.kdl", *options, cwd=sources)
             run(binary, "pack", out, "-o", out / "packed.crr")
         chain = json.loads(output(binary, "info", "--json", out))["chain"]

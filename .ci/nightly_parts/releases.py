@@ -125,7 +125,7 @@ def store(old: Chaosrun) -> None:
     halfway = old.read("../stored/run/report.json")["reports"][0]["run"]["virtual_time_ns"] * 3 // 4
     old("snapshot", "take", "demo.kdl", "--at", f"{halfway}ns", "-o", "../stored/run.snap")
     old("explore", "demo.kdl", "--out", "../stored/search", "--branches", "2", "--rounds", "100", code=1)
-    old("boot", "debian", "--for", "100ms", "--keep", "../stored/machine.snap")
+    old("snapshot", "take", "debian", "--at", "100ms", "-o", "../stored/machine.snap")
 
 
 def use(new: Chaosrun, elsewhere: Path) -> None:
@@ -135,7 +135,7 @@ def use(new: Chaosrun, elsewhere: Path) -> None:
     new("reproduce", "../moved/run")
     new("reproduce", "../moved/packages")
     new("boot", "../moved/machine.snap", "--for", "200ms")
-    new("run", "--from", "../moved/run.snap", "--out", "../moved/continued", code=1)
+    new("run", "--snapshot", "../moved/run.snap", "--out", "../moved/continued", code=1)
     require(
         new.state_hash("../moved/continued") == new.state_hash("../stored/run"),
         "the snapshot ends as the run",

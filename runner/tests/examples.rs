@@ -22,7 +22,7 @@ fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
         .arg(root().join("scenarios").join(file))
         .args(["--seed", "1", "--jobs", "1"]);
     command
-        .args(["--replay", "none", "--out"])
+        .args(["--check-determinism", "none", "--out"])
         .arg(out.path())
         .args(more);
     let output = command.output().expect("start the command");

@@ -30,12 +30,12 @@ fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
         "--fail-fast",
         "--jobs",
         "1",
-        "--replay",
+        "--check-determinism",
         "none",
     ]);
     let json = out.path().join("all.json");
     let output = command
-        .args(["-E", &format!("scenario({variant})"), "--json"])
+        .args(["-E", &format!("scenario({variant})"), "--json-report"])
         .arg(&json)
         .output()
         .unwrap();

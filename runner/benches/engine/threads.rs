@@ -1,5 +1,5 @@
 //! Multi-threaded speedup of a single run: its wall time with one thread and with one per core, as
-//! in `chaosrun --replay none --jobs N`.
+//! in `chaosrun --check-determinism none --jobs N`.
 
 use std::time::{Duration, Instant};
 

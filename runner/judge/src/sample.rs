@@ -223,7 +223,7 @@ fn split_brain() -> Finding {
                 },
             ],
         },
-        replay_command: "chaosrun replay chaosrun-out/raft/findings/001.chaos --to 4.211003s"
+        replay_command: "chaosrun events chaosrun-out/raft/findings/001.chaos --until 4.211003s"
             .to_owned(),
         recording: Some("findings/001.chaos".to_owned()),
         state_hash: None,

@@ -85,7 +85,9 @@ enum MinimizeError {
     #[error("a recording can only be minimized with its own seed")]
     #[diagnostic(
         code(chaosrun::minimize::seeds),
-        help("omit `--seed` and `--seeds`; to use another seed, run the scenario with it first")
+        help(
+            "leave `RunOptions::seeds` unset; to use another seed, run the scenario with it first"
+        )
     )]
     OtherSeed,
 }

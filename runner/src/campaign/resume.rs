@@ -81,9 +81,7 @@ enum ResumeError {
     #[error("a resumed search keeps its seed and its output directory")]
     #[diagnostic(
         code(chaosrun::resume::begun),
-        help(
-            "omit `--seed` and `--out`; to continue elsewhere, copy the directory and resume the copy"
-        )
+        help("set neither; to continue elsewhere, copy the directory and resume the copy")
     )]
     SeedOrDirectory,
 }

@@ -105,10 +105,7 @@ enum SearchRefused {
     #[error("a search takes a single seed, not a range of seeds")]
     #[diagnostic(
         code(chaosrun::explore::seeds),
-        help(
-            "vary the search with `--seed` or `--search-seed`, or run plain seeds with \
-             `chaosrun FILE --seeds 1..20`"
-        )
+        help("give the search one seed, or run plain seeds with `Campaign::run`")
     )]
     SeedRange,
     #[error("a round cannot have {0} branches")]

@@ -37,7 +37,6 @@ enum ArtifactCommand {
     /// Remove everything from the cache.
     Clean,
     /// Build the guest programs that a package of chaosrun contains.
-    #[command(hide = true)]
     Bundle {
         /// The file to write.
         output: PathBuf,

@@ -9,6 +9,7 @@ use clap::{Arg, ArgMatches, Command};
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::common::{ExecutionArgs, SandboxArgs};
 use super::guest::MachineArgs;
 use super::progress::say;
 use super::stdio::ConsoleWriter;
@@ -39,18 +40,20 @@ pub(super) struct BootArgs {
     #[arg(long, value_name = "FILE")]
     dlog: Option<PathBuf>,
     /// Save a snapshot of the machine at the end. `chaosrun boot FILE` resumes it.
-    #[arg(long = "save", alias = "keep", value_name = "FILE")]
-    keep: Option<PathBuf>,
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
     /// Whether to resume from a cached snapshot of an identical boot. Does not affect results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
     boot: BootMode,
+    #[command(flatten)]
+    sandbox: SandboxArgs,
     /// Set by `snapshot take`: fail instead of saving if the guest stops before the time limit.
     #[arg(skip)]
     must_reach_limit: bool,
 }
 
 /// The ids of the options that configure a new machine. A snapshot already fixes their values.
-const NEW_MACHINE_OPTIONS: [&str; 8] = [
+const NEW_MACHINE_OPTIONS: [&str; 9] = [
     "initrd",
     "memory",
     "vcpus",
@@ -59,6 +62,7 @@ const NEW_MACHINE_OPTIONS: [&str; 8] = [
     "interleave",
     "engine",
     "avx2",
+    "model",
 ];
 
 /// Rejects machine configuration options when the `KERNEL` argument is a machine snapshot.
@@ -137,13 +141,14 @@ impl BootArgs {
         guest: MachineArgs,
         at_ns: u64,
         file: PathBuf,
-        boot: BootMode,
+        execution: &ExecutionArgs,
     ) -> Self {
         Self {
             guest,
             limit: Some(at_ns),
-            keep: Some(file),
-            boot,
+            save: Some(file),
+            boot: execution.boot,
+            sandbox: execution.sandbox,
             must_reach_limit: true,
             ..super::default_args()
         }
@@ -157,15 +162,16 @@ impl BootArgs {
         };
         let outputs = BootOutputs {
             dlog: self.dlog,
-            snapshot: self.keep,
+            snapshot: self.save,
             snapshot_needs_time_limit: self.must_reach_limit,
         };
-        let campaign = campaign::create(CampaignOptions {
+        let options = CampaignOptions {
             boot: self.boot,
             engine: self.guest.engine_options(),
             exports: ExportKind::Recording.file(outputs.snapshot.as_ref()),
             ..CampaignOptions::default()
-        });
+        };
+        let campaign = campaign::create(options, self.sandbox);
         let mut terminal = TerminalListener {
             chain: None,
             console: ConsoleWriter::new(),

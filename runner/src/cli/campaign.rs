@@ -1,4 +1,4 @@
-//! The command line's [`Campaign`]: connects it to Ctrl-C and `--no-build`, and prints its events on stderr.
+//! The command line's [`Campaign`]: connects it to Ctrl-C and the sandbox, and prints its events on stderr.
 //! Runs appear as progress bars on a terminal, and as one line at their start and end elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +10,12 @@ use std::time::Duration;
 use chaosrun_artifact::internal::Heartbeat;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
+use super::common::SandboxArgs;
 use super::dashboard::BoundDashboards;
 use super::diagnostics::MessageArgs;
 use super::progress::{say, show};
 use super::searching::SearchDisplay;
-use super::{Exit, files, interrupt, print};
+use super::{Exit, interrupt, print};
 use crate::artifact::ArtifactProgress;
 use crate::campaign::{Campaign, CampaignEvent, CampaignOptions};
 use crate::executor::TaskError;
@@ -30,21 +31,21 @@ const BAR_STEPS: u64 = 1000;
 const MAX_BARS: usize = 16;
 
 /// Creates a campaign that prints diagnostics in the default format and starts no dashboard.
-pub(super) fn create(options: CampaignOptions) -> Campaign {
-    create_with(options, MessageArgs::default(), None)
+pub(super) fn create(options: CampaignOptions, sandbox: SandboxArgs) -> Campaign {
+    create_with(options, sandbox, MessageArgs::default(), None)
 }
 
 /// Creates a campaign. `dashboard` is the value of `--dashboard`.
 pub(super) fn create_with(
     options: CampaignOptions,
+    sandbox: SandboxArgs,
     messages: MessageArgs,
     dashboard: Option<Option<SocketAddr>>,
 ) -> Campaign {
     let options = CampaignOptions {
-        no_build: files::no_build(),
         artifact_progress: ArtifactProgress::detect(),
         probe_kvm: true,
-        sandbox: files::sandbox(),
+        sandbox: sandbox.is_on(),
         exit_when_out_of_memory: Some(|| interrupt::exit_now(Exit::HostCannot)),
         ..options
     };

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use super::diagnostics::MessageArgs;
+use super::files::BuildArgs;
 use super::progress::say;
-use super::{Exit, Failure, files};
+use super::{Exit, Failure};
 use crate::scenario::diag::DiagSeverity;
 
 /// Validate scenarios without starting any guest.
@@ -20,13 +21,15 @@ pub(super) struct CheckArgs {
     #[arg(long)]
     deny_warnings: bool,
     #[command(flatten)]
+    build: BuildArgs,
+    #[command(flatten)]
     messages: MessageArgs,
 }
 
 impl CheckArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
-        for checked in files::check_all(&files::find(&self.files)?, true) {
+        for checked in self.build.check_all(&self.files, true)? {
             let (errors, warnings) = (
                 checked.count(DiagSeverity::Error),
                 checked.count(DiagSeverity::Warning),

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use super::diagnostics::MessageArgs;
 use super::outputs::ReportArgs;
 use super::recorded::RecordingArgs;
-use super::{Exit, Failure};
+use super::{Exit, Failure, campaign};
+use crate::campaign::CampaignOptions;
 
 /// Check that your changed programs no longer have a recorded failure.
 ///
@@ -15,19 +16,25 @@ use super::{Exit, Failure};
 #[derive(Debug, clap::Args)]
 pub(super) struct CheckFixArgs {
     #[command(flatten)]
-    pub recorded: RecordingArgs,
+    recorded: RecordingArgs,
     /// The scenario, if it has moved.
     #[arg(long, value_name = "FILE")]
-    pub scenario: Option<PathBuf>,
+    scenario: Option<PathBuf>,
     #[command(flatten)]
-    pub outputs: ReportArgs,
+    outputs: ReportArgs,
     #[command(flatten)]
-    pub messages: MessageArgs,
+    messages: MessageArgs,
 }
 
 impl CheckFixArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let campaign = self.recorded.campaign(self.outputs.exports());
+        let execution = &self.recorded.execution;
+        let options = execution.apply(CampaignOptions {
+            exports: self.outputs.exports(),
+            ..CampaignOptions::default()
+        });
+        let campaign =
+            campaign::create_with(options, execution.sandbox, self.messages.clone(), None);
         let results = campaign.run_current(&self.recorded.recording, self.scenario.as_deref())?;
         super::run::publish(results, &self.outputs, &self.messages)
     }

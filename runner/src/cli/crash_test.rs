@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 
+use super::common::SweepArgs;
 use super::progress::say;
-use super::run::CommonRunArgs;
 use super::successor::Successor;
 use super::{Exit, Failure, print, units};
-use crate::campaign::{RunResults, SeedChoice};
+use crate::campaign::{CampaignOptions, RunResults};
 use crate::crash_test::stubs::needed_program;
 use crate::crash_test::{
     CrashTest, CrashTestError, MAX_DISKS, ProgramSource, TestedFilesystem, TestedProgram,
@@ -106,8 +106,14 @@ pub(super) struct CrashTestArgs {
     /// Print the scenario instead of running it.
     #[arg(long)]
     print: bool,
+    /// The first seed of the programs' random choices and an adapter's load.
+    #[arg(long, value_name = "SEED", default_value_t = 1)]
+    seed: u64,
+    /// The output directory.
+    #[arg(long, value_name = "DIR", default_value = "chaosrun-out/crash-test")]
+    out: PathBuf,
     #[command(flatten)]
-    options: CommonRunArgs,
+    sweep: SweepArgs,
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {
@@ -134,7 +140,7 @@ impl From<CrashTestError> for Failure {
 }
 
 impl CrashTestArgs {
-    fn test(&self, seeds: &SeedChoice) -> Result<CrashTest, CrashTestError> {
+    fn test(&self) -> Result<CrashTest, CrashTestError> {
         use TestedFilesystem::{Btrfs, Ext4, Ext4Writeback, Xfs};
         let usage = |problem: &str, help| {
             Err(CrashTestError::Usage {
@@ -198,13 +204,7 @@ impl CrashTestArgs {
             has_large_sectors: self.sector_size == "4096",
             timeout_ns: self.timeout,
             directory: std::env::current_dir().unwrap_or_default(),
-            seed: match seeds {
-                SeedChoice::Many(_) => {
-                    return usage("a crash test takes no range of seeds", "use `--seed`");
-                }
-                SeedChoice::One(seed) => *seed % (1 << 62),
-                _ => 1,
-            },
+            seed: self.seed % (1 << 62),
         })
     }
 
@@ -225,25 +225,23 @@ impl CrashTestArgs {
     }
 
     pub(super) fn run(mut self) -> Result<Exit, Failure> {
-        let mut options = self.options.run_options();
-        let out = options
-            .out
-            .get_or_insert_with(|| "chaosrun-out/crash-test".into())
-            .clone();
-        let test = self.test(&std::mem::take(&mut options.seeds))?;
+        let test = self.test()?;
         let source = test.source.clone();
         let disks = test.disks.clone();
-        let input = InputDir::claim(&out, &test.input_name()).map_err(CrashTestError::at(&out))?;
+        let input = InputDir::claim(&self.out, &test.input_name())
+            .map_err(CrashTestError::at(&self.out))?;
         let (file, text) = test.write(&input.path)?;
         input.make_latest();
         if self.print {
             print(&text);
             return Ok(Exit::Passed);
         }
+        let mut options = self.sweep.run_options();
+        options.out = Some(self.out.clone());
         options.fail_fast = true;
         options.cpu_budget = self.cpu.map(Duration::from_nanos);
         options.time_budget = self.time_budget.map(Duration::from_nanos);
-        let campaign = self.options.campaign();
+        let campaign = self.sweep.campaign(CampaignOptions::default());
         let scenarios = campaign.load(&[file])?;
         let successor = campaign.options().sandbox.then(Successor::start);
         let results = campaign.run(&scenarios, &options)?;
@@ -273,7 +271,7 @@ impl CrashTestArgs {
             .iter()
             .flat_map(|report| &report.findings);
         let has_timed_out = findings.any(|it| it.summary.contains("did not exit within"));
-        let exit = self.options.publish_results(results);
+        let exit = self.sweep.common.publish(results);
         if has_timed_out {
             say(
                 "chaosrun: if the program only waits, as for a stale lock to expire, raise `--timeout`",

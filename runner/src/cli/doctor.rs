@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use self::full::FullDiagnosis;
 use self::portability::PortabilityDiagnosis;
+use super::common::SandboxArgs;
 use super::{Exit, Failure, OrExit};
 use crate::doctor::{current_exe, diagnose};
 
@@ -30,8 +31,10 @@ pub(super) struct DoctorArgs {
     #[arg(long)]
     json: bool,
     /// Run one probe in this process and print its measurement as JSON. The probe may hang.
-    #[arg(long, value_name = "NAME", hide = true)]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["full", "json", "no_sandbox"])]
     probe: Option<String>,
+    #[command(flatten)]
+    sandbox: SandboxArgs,
 }
 
 /// No probe has the name given to `--probe`.
@@ -61,8 +64,10 @@ impl DoctorArgs {
             .then(|| FullDiagnosis::run(&program, kernel))
             .transpose()?;
         let exact = PortabilityDiagnosis::run();
-        let sandbox =
-            super::files::sandbox().then(|| chaosrun_sandbox::enter(&SandboxPolicy::default()));
+        let sandbox = self
+            .sandbox
+            .is_on()
+            .then(|| chaosrun_sandbox::enter(&SandboxPolicy::default()));
         if self.json {
             let mut all = serde_json::json!(report);
             all["sandbox"] = serde_json::json!(sandbox.map(|status| {

@@ -1,24 +1,37 @@
-//! The options that control the execution engines, shared by all commands that run guests.
+//! The options that control the execution engines.
 
 use chaosrun_vmm::engine::EngineOptions;
 
-/// Execution engine options.
-#[derive(Debug, Clone, Copy, Default, clap::Args)]
-pub(super) struct EngineArgs {
-    /// Continue if a KVM guest has to be preempted at a nondeterministic point.
-    #[arg(long)]
-    allow_nondeterminism: bool,
-    /// CPU time in milliseconds that a KVM guest may run without a VM exit.
-    #[arg(long, value_name = "MS", hide = true)]
-    patience: Option<u64>,
+/// The options of the exact engine.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(super) struct JitArgs {
     /// Disable the JIT and interpret all guest code. Affects only speed.
     #[arg(long)]
     interpret: bool,
 }
 
-impl EngineArgs {
-    /// The engine options that these flags select.
-    pub(super) fn options(&self) -> EngineOptions {
+impl JitArgs {
+    pub fn apply(self, mut options: EngineOptions) -> EngineOptions {
+        if self.interpret {
+            options.compile_after = 0;
+        }
+        options
+    }
+}
+
+/// The options of the KVM engine, which searches cannot use.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(super) struct KvmArgs {
+    /// Continue if a KVM guest has to be preempted at a nondeterministic point.
+    #[arg(long)]
+    allow_nondeterminism: bool,
+    /// The CPU time, in milliseconds, after which a KVM guest without a VM exit has to be preempted.
+    #[arg(long, value_name = "MS")]
+    patience: Option<u64>,
+}
+
+impl KvmArgs {
+    pub fn options(self) -> EngineOptions {
         let options = if self.allow_nondeterminism {
             EngineOptions::NONDETERMINISTIC
         } else {
@@ -26,11 +39,6 @@ impl EngineArgs {
         };
         EngineOptions {
             patience_ms: self.patience.unwrap_or(options.patience_ms),
-            compile_after: if self.interpret {
-                0
-            } else {
-                options.compile_after
-            },
             ..options
         }
     }
@@ -42,24 +50,21 @@ mod tests {
 
     #[test]
     fn flags_map_to_engine_options() {
-        let strict = EngineArgs::default().options();
-        let lax = EngineArgs {
+        let strict = KvmArgs::default().options();
+        let lax = KvmArgs {
             allow_nondeterminism: true,
-            ..EngineArgs::default()
+            patience: None,
         };
         assert!(!strict.allow_nondeterminism);
         assert!(lax.options().allow_nondeterminism);
         assert!(lax.options().patience_ms < strict.patience_ms);
-        let explicit = EngineArgs {
+        let explicit = KvmArgs {
             patience: Some(7),
             ..lax
         };
         assert_eq!(explicit.options().patience_ms, 7);
-        let interpreted = EngineArgs {
-            interpret: true,
-            ..EngineArgs::default()
-        };
+        let interpreted = JitArgs { interpret: true }.apply(strict);
         assert_ne!(strict.compile_after, 0);
-        assert_eq!(interpreted.options().compile_after, 0);
+        assert_eq!(interpreted.compile_after, 0);
     }
 }

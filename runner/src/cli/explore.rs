@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 
-use super::run::CommonRunArgs;
-use super::suite::SuiteArgs;
+use super::engines::KvmArgs;
+use super::run::ScenarioArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::{ResumeOptions, RunOptions, SearchOptions};
 use crate::explore::UNLIMITED_ROUNDS;
@@ -52,13 +52,11 @@ pub(super) struct ExploreArgs {
     /// Scenario files in KDL or TOML, Compose files, or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// After a pass, require that the scenario catches every canary: faults that no system survives.
-    #[arg(long)]
-    canaries: bool,
+    /// The seed of the run that the search starts from.
+    #[arg(long, value_name = "SEED")]
+    seed: Option<u64>,
     #[command(flatten)]
-    suite: SuiteArgs,
-    #[command(flatten)]
-    options: CommonRunArgs,
+    scenarios: ScenarioArgs,
     /// Maximum number of rounds.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rounds: Option<u64>,
@@ -156,7 +154,7 @@ impl From<CoverageArg> for CoverageSource {
 
 impl ExploreArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let mut options = self.options.run_options();
+        let mut options = self.scenarios.run_options(self.seed);
         let limits = self.budget.apply(&mut options);
         let search = SearchOptions {
             rounds: self.rounds.or(limits.rounds),
@@ -176,16 +174,12 @@ impl ExploreArgs {
             plateau: self.plateau,
             wall_limit_ns: self.wall_limit.or(limits.wall_limit_ns),
         };
-        let campaign = self.options.campaign();
-        let scenarios = self.options.load(
-            &campaign,
-            &self
-                .suite
-                .apply(&self.files, None, options.out.as_deref())?,
-        )?;
-        options.canaries = self.canaries;
+        let campaign = self.scenarios.campaign(KvmArgs::default());
+        let scenarios = self
+            .scenarios
+            .load(&campaign, &self.files, None, &options.seeds)?;
         let results = campaign.search(scenarios, &search, &options)?;
-        let exit = self.options.publish_results(results)?;
+        let exit = self.scenarios.sweep.common.publish(results)?;
         super::costs::show();
         Ok(exit)
     }

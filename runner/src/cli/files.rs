@@ -1,64 +1,37 @@
-//! The global options `--no-build` and `--no-sandbox`, and the functions that find and compile scenarios.
+//! The option `--no-build`, with the functions that find and compile scenarios under it.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Failure;
 use crate::campaign::CheckedFile;
 use crate::campaign::check::{CheckOptions, check_files};
-pub(super) use crate::campaign::files::is_directory;
-use crate::campaign::files::{self, ScenarioFile};
+use crate::campaign::files::find;
 use crate::scenario::vocab::NEWEST_MODEL;
 
-/// One setting for the whole process, so that no command can forget to pass it on.
-static NO_BUILD: AtomicBool = AtomicBool::new(false);
-static SANDBOX: AtomicBool = AtomicBool::new(false);
-
-/// The options that limit what scenarios may do on the host.
-#[derive(Debug, clap::Args)]
-pub(super) struct TrustArgs {
+/// The option of every command that loads scenarios.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(super) struct BuildArgs {
     /// Refuse scenarios that run code on the host or read files outside their directory.
     ///
     /// `build` commands and crates run code on the host.
-    #[arg(long, global = true, display_order = 900)]
-    no_build: bool,
-    /// Run guests without the sandbox that limits chaosrun's access to the host.
-    #[arg(long, global = true, display_order = 900)]
-    no_sandbox: bool,
+    #[arg(long)]
+    pub no_build: bool,
 }
 
-impl TrustArgs {
-    /// Applies the options to every scenario that is loaded from now on.
-    pub fn apply(&self, may_confine: bool) {
-        SANDBOX.store(may_confine && !self.no_sandbox, Ordering::Relaxed);
-        NO_BUILD.store(self.no_build, Ordering::Relaxed);
-    }
-}
-
-/// Whether guests run in the sandbox.
-pub(super) fn sandbox() -> bool {
-    SANDBOX.load(Ordering::Relaxed)
-}
-
-/// Whether `--no-build` was given.
-pub(super) fn no_build() -> bool {
-    NO_BUILD.load(Ordering::Relaxed)
-}
-
-/// Expands files and directories into a list of scenario files.
-pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<ScenarioFile>, Failure> {
-    Ok(files::find(paths, no_build())?)
-}
-
-/// Compiles scenario files. With `presence_only`, the files that they refer to are not hashed.
-pub(super) fn check_all(files: &[ScenarioFile], presence_only: bool) -> Vec<CheckedFile> {
-    check_files(
-        files,
-        CheckOptions {
+impl BuildArgs {
+    /// Compiles the scenarios in files and directories. With `presence_only`, the files that they refer to
+    /// are not hashed.
+    pub fn check_all(
+        self,
+        paths: &[PathBuf],
+        presence_only: bool,
+    ) -> Result<Vec<CheckedFile>, Failure> {
+        let options = CheckOptions {
             presence_only,
             model: NEWEST_MODEL,
-            no_build: no_build(),
+            no_build: self.no_build,
             ignores_lock: false,
-        },
-    )
+        };
+        Ok(check_files(&find(paths, self.no_build)?, options))
+    }
 }

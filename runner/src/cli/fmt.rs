@@ -7,8 +7,9 @@ use thiserror::Error;
 
 use super::diagnostics::MessageArgs;
 use super::progress::say;
-use super::{Exit, Failure, files};
+use super::{Exit, Failure};
 use crate::campaign::CheckedFile;
+use crate::campaign::files::find;
 use crate::outcome::text::{path_argument, shell_line};
 use crate::scenario::diag::{DiagSeverity, Diags};
 use crate::scenario::source::{ScenarioSyntax, SourceMap, read};
@@ -45,7 +46,7 @@ struct FmtWriteError {
 impl FmtArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
-        for found in files::find(&self.files)? {
+        for found in find(&self.files, false)? {
             let file = &found.path;
             let (before, after) = match format_file(file) {
                 Ok(texts) => texts,

@@ -6,7 +6,7 @@ use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::Interleaving;
 use chaosrun_vmm::model::MachineModel;
 
-use super::engines::EngineArgs;
+use super::engines::{JitArgs, KvmArgs};
 use super::units;
 use crate::boot::{DEFAULT_CMDLINE, MachineEngine, MachineOptions};
 
@@ -45,11 +45,13 @@ pub(super) struct MachineArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     avx2: Option<bool>,
     /// The machine model. Model 1 reproduces the state hashes of chaosrun 678e370.
-    #[arg(long = "machine-model", alias = "model", value_name = "N",
+    #[arg(long = "machine-model", value_name = "N",
           default_value_t = MachineModel::NEWEST, value_parser = parse_model)]
     pub(super) model: MachineModel,
     #[command(flatten)]
-    engine_args: EngineArgs,
+    kvm: KvmArgs,
+    #[command(flatten)]
+    jit: JitArgs,
 }
 
 fn parse_model(text: &str) -> Result<MachineModel, String> {
@@ -69,7 +71,7 @@ impl MachineArgs {
     }
 
     pub(super) fn engine_options(&self) -> EngineOptions {
-        self.engine_args.options()
+        self.jit.apply(self.kvm.options())
     }
 
     pub(super) fn into_options(self) -> MachineOptions {

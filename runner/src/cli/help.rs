@@ -1,9 +1,7 @@
 //! The layout of `--help` and of the man pages: groups of commands, and each command's options in
 //! sections.
 //!
-//! Several commands share option structs, so they accept options that do not affect them. Those stay
-//! accepted for compatibility and are hidden here. Parsing uses the definition without this layout,
-//! which therefore cannot change what is accepted.
+//! Parsing uses the definition without this layout, which therefore cannot change what is accepted.
 
 mod layout;
 #[cfg(test)]
@@ -13,9 +11,9 @@ mod tests;
 
 use std::fmt::Write;
 
-use clap::{Arg, ArgAction, Command, CommandFactory};
+use clap::{Arg, Command, CommandFactory};
 
-use self::layout::{GROUPS, OptionLayout, REWORDED, SHORT_GROUPS, SHORT_OPTIONS};
+use self::layout::{GROUPS, REWORDED, SHORT_GROUPS, SHORT_OPTIONS};
 use super::{Cli, exit};
 
 const USAGE: &str = "chaosrun <COMMAND>, or chaosrun <FILE>... for `run`";
@@ -35,16 +33,13 @@ Environment:
 
 /// The command-line definition with the help layout applied.
 pub(super) fn command() -> Command {
-    let root = Cli::command();
-    let globals = root.get_arguments().filter(|arg| arg.is_global_set());
-    let globals: Vec<Arg> = globals.cloned().collect();
-    let root = root.mut_subcommands(|command| arrange(command, "", &globals));
+    let root = Cli::command().mut_subcommands(|command| arrange(command, ""));
     let header = root.get_styles().get_header();
     let short = format!(
         "{}\n{EXAMPLES}\n\n{MORE_COMMANDS}",
         list_commands(&root, SHORT_GROUPS)
     );
-    let options = root.clone().help_template("{options}").render_help();
+    let options = root.clone().help_template("{options}").render_long_help();
     let long = format!(
         "{}\n{header}Options:{header:#}\n{}\n{EXAMPLES}\n\n{ENVIRONMENT}\n\n{}",
         list_commands(&root, GROUPS),
@@ -85,21 +80,11 @@ fn list_commands(root: &Command, groups: &[(&str, &[&str])]) -> String {
 }
 
 /// Applies the layout to a subcommand of `parent` and to its own subcommands.
-fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
+fn arrange(command: Command, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name());
     let path = path.trim_start();
-    let version = Arg::new("version").short('V').long("version");
-    // Clap does not propagate a global option to a command that has its own copy, which can be hidden.
-    let mut command = command
-        .args(globals)
-        .disable_version_flag(true)
-        .arg(version.action(ArgAction::Version).hide(true))
-        .mut_subcommands(|inner| arrange(inner, path, globals));
-    let OptionLayout { sections, hidden } = layout::options_of(path);
-    // Only the commands that execute guests list it.
-    command = with_option(command, "no-sandbox", |arg| arg.hide(true));
-    command = with_option(command, "verbose", |arg| arg.hide_short_help(true));
-    let listed = sections
+    let mut command = command.mut_subcommands(|inner| arrange(inner, path));
+    let listed = layout::sections_of(path)
         .iter()
         .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
     let short = SHORT_OPTIONS.iter().find(|entry| entry.0 == path);
@@ -112,12 +97,8 @@ fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
         command = with_option(command, name, |arg| {
             arg.help_heading(heading)
                 .display_order(order)
-                .hide(false)
                 .hide_short_help(!is_short)
         });
-    }
-    for name in hidden.split_whitespace() {
-        command = with_option(command, name, |arg| arg.hide(true));
     }
     for (_, id, value_name, help) in REWORDED.iter().filter(|entry| entry.0 == path) {
         command = command.mut_args(|arg| match arg.get_id() == id {

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::diagnostics::MessageArgs;
-use super::{Exit, Failure, files, print};
+use super::files::BuildArgs;
+use super::{Exit, Failure, print};
 use crate::campaign::CheckedFile;
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::source::{ScenarioSyntax, SourceMap};
@@ -19,12 +20,14 @@ pub(super) struct ImportArgs {
     /// A Compose file, or a scenario that has a `compose` block.
     file: PathBuf,
     #[command(flatten)]
+    build: BuildArgs,
+    #[command(flatten)]
     messages: MessageArgs,
 }
 
 impl ImportArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let loaded = match files::no_build() {
+        let loaded = match self.build.no_build {
             true => load_confined(&self.file, false),
             false => load(&self.file),
         };

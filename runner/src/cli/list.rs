@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::diagnostics::write;
-use super::{Exit, Failure, OrExit, files, print};
+use super::files::BuildArgs;
+use super::{Exit, Failure, OrExit, print};
 use crate::campaign::CheckedFile;
 use crate::filter::{FilterSubject, SelectionArgs};
 use crate::outcome::text;
@@ -31,6 +32,8 @@ pub(super) struct ListArgs {
     paths: Vec<PathBuf>,
     #[command(flatten)]
     selection: SelectionArgs,
+    #[command(flatten)]
+    build: BuildArgs,
     /// The format of the list.
     #[arg(long, value_enum, default_value = "human", value_name = "FORMAT")]
     message_format: ListFormat,
@@ -64,7 +67,7 @@ impl ListArgs {
         crate::campaign::files::check_exist(&self.paths)?;
         let (mut all, mut fragments) = (Vec::new(), Vec::new());
         let mut invalid = false;
-        for checked in files::check_all(&files::find(&self.paths)?, true) {
+        for checked in self.build.check_all(&self.paths, true)? {
             invalid |= print_diagnostics(&checked);
             if checked.fragment {
                 fragments.push(checked.path.display().to_string());

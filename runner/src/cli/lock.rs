@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use chaosrun_artifact::internal::{lock_cached, lock_newest};
 
 use super::diagnostics::MessageArgs;
+use super::files::BuildArgs;
 use super::progress::say;
-use super::{Exit, Failure, OrExit, files};
+use super::{Exit, Failure, OrExit};
 use crate::artifact::{ArtifactProgress, ArtifactStore};
 use crate::campaign::CheckedFile;
 use crate::campaign::check::{CheckOptions, check_files, lock};
+use crate::campaign::files::find;
 use crate::campaign::output::writing;
 use crate::plan::lock::{LockSubject, ScenarioLock};
 use crate::report::write::replace_file;
@@ -30,6 +32,8 @@ pub(super) struct LockArgs {
     #[arg(long)]
     update: bool,
     #[command(flatten)]
+    build: BuildArgs,
+    #[command(flatten)]
     messages: MessageArgs,
 }
 
@@ -38,10 +42,10 @@ impl LockArgs {
         let options = CheckOptions {
             presence_only: true,
             model: NEWEST_MODEL,
-            no_build: files::no_build(),
+            no_build: self.build.no_build,
             ignores_lock: true,
         };
-        let all = check_files(&files::find(&self.files)?, options);
+        let all = check_files(&find(&self.files, options.no_build)?, options);
         let store = ArtifactStore::open(ArtifactProgress::detect()).or_exit(Exit::HostCannot)?;
         let mut exit = Exit::Passed;
         for mut checked in all.into_iter().filter(|checked| !checked.fragment) {

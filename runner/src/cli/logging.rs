@@ -23,7 +23,8 @@ const OWN_TARGETS: &str = "chaosrun";
 #[derive(Debug, clap::Args)]
 pub(super) struct LogArgs {
     /// Log to stderr: -v for info, -vv for debug, -vvv for trace.
-    #[arg(short, long, global = true, action = clap::ArgAction::Count, display_order = 901)]
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    #[arg(display_order = 901, hide_short_help = true)]
     verbose: u8,
 }
 

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use super::common::SandboxArgs;
 use super::diagnostics::MessageArgs;
 use super::outputs::ReportArgs;
 use super::{Exit, Failure, campaign, run};
@@ -29,6 +30,8 @@ pub(super) struct MergeArgs {
     outputs: ReportArgs,
     #[command(flatten)]
     messages: MessageArgs,
+    #[command(flatten)]
+    sandbox: SandboxArgs,
 }
 
 impl MergeArgs {
@@ -38,7 +41,7 @@ impl MergeArgs {
             exports: self.outputs.exports(),
             ..CampaignOptions::default()
         };
-        let campaign = campaign::create_with(options, self.messages.clone(), None);
+        let campaign = campaign::create_with(options, self.sandbox, self.messages.clone(), None);
         let options = RunOptions {
             out: self.out,
             findings: self.findings.map(FindingsStore::new),

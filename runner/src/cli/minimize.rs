@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::common::CampaignArgs;
+use super::engines::KvmArgs;
 use super::progress::say;
-use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
-use crate::campaign::MinimizeOptions;
+use crate::campaign::{CampaignOptions, MinimizeOptions};
 use crate::export::ExportKind;
 use crate::plan::lock::ScenarioLock;
 
@@ -30,8 +31,13 @@ pub(super) struct MinimizeArgs {
     /// Minimize for at most this much host time, such as `10m`, and keep the smallest result so far.
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
     time_budget: Option<u64>,
+    /// The output directory [default: `minimal` next to the recording].
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
     #[command(flatten)]
-    options: CommonRunArgs,
+    kvm: KvmArgs,
+    #[command(flatten)]
+    common: CampaignArgs,
 }
 
 impl MinimizeArgs {
@@ -43,11 +49,17 @@ impl MinimizeArgs {
         let mut exports = ExportKind::Scenario.file(minimize.keep.as_ref());
         let lock = minimize.keep.as_deref().map(ScenarioLock::path_for);
         exports.extend(ExportKind::Report.file(lock.as_ref()));
-        let campaign = self.options.campaign_exporting(exports);
-        let mut options = self.options.run_options();
+        let own = CampaignOptions {
+            engine: self.kvm.options(),
+            exports,
+            ..CampaignOptions::default()
+        };
+        let campaign = self.common.campaign(own, None);
+        let mut options = self.common.run_options();
+        options.out = self.out;
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         let results = campaign.minimize(&self.recording, &minimize, &options)?;
-        let exit = self.options.publish_results(results)?;
+        let exit = self.common.publish(results)?;
         if exit == Exit::PropertyFailed {
             let saved = minimize.keep.filter(|file| file.exists());
             let saved = saved.map(|file| format!(" It is saved as {}.", file.display()));

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -20,6 +21,7 @@ mod causes;
 mod check;
 mod check_fix;
 mod color;
+mod common;
 mod completions;
 mod costs;
 mod coverage;
@@ -79,6 +81,7 @@ mod worker;
 
 pub use exit::{Exit, Failure, OrExit};
 
+use crate::campaign::files::is_directory;
 use crate::scenario::source::is_loadable;
 use crate::{crash_report, export};
 use stdio::print;
@@ -91,12 +94,10 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_
 
 /// Deterministic simulation testing for clusters of Linux machines.
 #[derive(Debug, Parser)]
-#[command(name = "chaosrun", version = VERSION.as_str(), propagate_version = true)]
+#[command(name = "chaosrun", version = VERSION.as_str())]
 struct Cli {
     #[command(subcommand)]
     command: CliCommand,
-    #[command(flatten)]
-    trust: files::TrustArgs,
     #[command(flatten)]
     logging: logging::LogArgs,
 }
@@ -127,10 +128,10 @@ enum CliCommand {
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
     Boot(boot::BootArgs),
-    #[command(name = "check-determinism", alias = "verify")]
+    #[command(name = "check-determinism")]
     Verify(verify::VerifyArgs),
     Reproduce(reproduce::ReproduceArgs),
-    #[command(name = "events", alias = "replay")]
+    #[command(name = "events")]
     Replay(replay::ReplayArgs),
     Debug(debug::DebugArgs),
     Shell(shell::ShellArgs),
@@ -145,7 +146,7 @@ enum CliCommand {
     Snapshot(snapshot::SnapshotArgs),
     Artifact(artifact::ArtifactArgs),
     Dlog(dlog::DlogArgs),
-    #[command(name = "kvm-trace", alias = "trace")]
+    #[command(name = "kvm-trace")]
     Trace(trace::TraceArgs),
     History(history::HistoryArgs),
     Doctor(doctor::DoctorArgs),
@@ -243,7 +244,7 @@ fn run_command_line(args: Vec<OsString>, may_confine: bool) -> ExitCode {
             };
         }
     };
-    cli.trust.apply(may_confine);
+    common::MAY_CONFINE.store(may_confine, Ordering::Relaxed);
     guarded(|| {
         cli.logging.install().or_exit(Exit::Usage)?;
         cli.command.run()
@@ -313,8 +314,7 @@ fn terminal_width() -> Option<usize> {
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
     let first = first_operand(args.get(1..).unwrap_or_default());
     let is_scenario = first.is_some_and(|first| {
-        is_loadable(Path::new(first))
-            || (files::is_directory(Path::new(first)) && !is_subcommand(first))
+        is_loadable(Path::new(first)) || (is_directory(Path::new(first)) && !is_subcommand(first))
     });
     if is_scenario {
         args.insert(1, "run".into());
@@ -342,10 +342,7 @@ fn takes_next_word(option: &str) -> bool {
         .get_arguments()
         .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set());
     with_value.any(|arg| match option.strip_prefix('-') {
-        Some(long) => {
-            arg.get_long() == Some(long)
-                || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
-        }
+        Some(long) => arg.get_long() == Some(long),
         None => arg
             .get_short()
             .is_some_and(|short| option.trim_start_matches('v').chars().eq([short])),
@@ -410,7 +407,7 @@ mod tests {
             "--jobs=1",
             "--out run --record",
             "--dashboard",
-            "--replay none",
+            "--check-determinism none",
         ] {
             let parsed = parse(with_implied_run(words(&format!(
                 "chaosrun {options} a.kdl"
@@ -418,32 +415,6 @@ mod tests {
             assert!(
                 matches!(parsed.unwrap().command, CliCommand::Run(_)),
                 "{options}"
-            );
-        }
-    }
-
-    #[test]
-    fn released_names_mean_the_same_as_their_replacements() {
-        for (old, new) in [
-            ("replay r", "events r"),
-            (
-                "verify debian --model 1",
-                "check-determinism debian --machine-model 1",
-            ),
-            ("trace verify a b", "kvm-trace diff a b"),
-            (
-                "run --from s --json f --replay all",
-                "run --snapshot s --json-report f --check-determinism all",
-            ),
-            ("boot debian --keep f", "boot debian --save f"),
-            ("pack r --output f", "pack r --out f"),
-            ("profile r n --to 1s", "profile r n --until 1s"),
-        ] {
-            let parsed = |line| format!("{:?}", parse(words(&format!("chaosrun {line}"))).unwrap());
-            assert_eq!(parsed(old), parsed(new));
-            assert!(
-                is_subcommand(&words(old)[0]),
-                "a directory must not hide `{old}`"
             );
         }
     }

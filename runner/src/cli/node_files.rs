@@ -25,7 +25,7 @@ pub(super) struct NodeFilesArgs {
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
     /// Copy the file here instead of listing it. A directory is written as a tar archive.
-    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
+    #[arg(short, long = "out", value_name = "FILE")]
     output: Option<PathBuf>,
     /// Print JSON.
     #[arg(long)]

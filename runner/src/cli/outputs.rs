@@ -25,7 +25,7 @@ pub struct ReportArgs {
     #[arg(long)]
     pub junit_undecided_is_error: bool,
     /// Also write the JSON report to this file.
-    #[arg(long = "json-report", alias = "json", value_name = "FILE")]
+    #[arg(long = "json-report", value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Also write a Common Test Report Format (CTRF) report to this file.
     #[arg(long, value_name = "FILE")]

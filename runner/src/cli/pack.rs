@@ -14,7 +14,7 @@ pub(super) struct PackArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
     /// The packed recording, usable wherever a recording is accepted.
-    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
+    #[arg(short, long = "out", value_name = "FILE")]
     output: PathBuf,
 }
 

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use super::diagnostics::{MessageArgs, write};
+use super::files::BuildArgs;
 use super::progress::say;
 use super::stdio::write_exact;
-use super::{Exit, Failure, files};
+use super::{Exit, Failure};
 use crate::campaign::CheckedFile;
 use crate::plan::canonical;
 use crate::scenario::diag::DiagSeverity;
@@ -25,13 +26,15 @@ pub(super) struct PlanArgs {
     #[arg(long, conflicts_with = "json")]
     hash: bool,
     #[command(flatten)]
+    build: BuildArgs,
+    #[command(flatten)]
     messages: MessageArgs,
 }
 
 impl PlanArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
-        for checked in files::check_all(&files::find(&self.files)?, false) {
+        for checked in self.build.check_all(&self.files, false)? {
             if self.messages.show(&checked).is_err() {
                 return Ok(Exit::Internal);
             }

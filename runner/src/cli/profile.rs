@@ -19,13 +19,8 @@ pub(super) struct ProfileArgs {
     #[arg(long, value_name = "TIME", default_value = "ready")]
     from: String,
     /// The end of the interval.
-    #[arg(
-        long = "until",
-        alias = "to",
-        value_name = "TIME",
-        default_value = "end"
-    )]
-    to: String,
+    #[arg(long, value_name = "TIME", default_value = "end")]
+    until: String,
     /// Write folded stacks, which flame graph tools read.
     #[arg(long, value_name = "FILE")]
     folded: Option<PathBuf>,
@@ -42,7 +37,7 @@ impl ProfileArgs {
         let opened = campaign.open_recording(&self.recorded.recording)?;
         let mut session = session_at(&opened, None)?;
         super::interrupt::exit_on_signal();
-        let profile = session.profile(&self.node, &self.from, &self.to);
+        let profile = session.profile(&self.node, &self.from, &self.until);
         let profile = profile
             .map_err(|source| command_failed("profile", source))
             .or_exit(Exit::Usage)?;

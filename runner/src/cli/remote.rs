@@ -43,10 +43,6 @@ pub(super) struct RemoteArgs {
     /// How long a worker may be silent before its jobs go to others [default: 30s].
     #[arg(long, value_name = "TIME", value_parser = lease, requires = "on")]
     lease: Option<Duration>,
-    /// The percentage of jobs that a second worker repeats [default: 2].
-    #[arg(long, value_name = "PERCENT", requires = "on")]
-    #[arg(value_parser = clap::value_parser!(u8).range(..=100))]
-    audit: Option<u8>,
     #[command(flatten)]
     auth: ServerAuthArgs,
 }
@@ -63,7 +59,6 @@ impl RemoteArgs {
     pub fn options(&self) -> Option<RemoteOptions> {
         let mut options = RemoteOptions::new(self.auth.server(self.on.as_ref()?));
         options.lease = self.lease.unwrap_or(options.lease);
-        options.audit_percent = self.audit.unwrap_or(options.audit_percent);
         Some(options)
     }
 }

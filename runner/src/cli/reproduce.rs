@@ -3,9 +3,6 @@
 
 use std::path::PathBuf;
 
-use super::check_fix::CheckFixArgs;
-use super::diagnostics::MessageArgs;
-use super::outputs::ReportArgs;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, print};
 use crate::campaign::Reproduction;
@@ -20,11 +17,8 @@ use crate::recording::Recording;
 pub(super) struct ReproduceArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// The released spelling of `chaosrun check-fix [--scenario FILE]`.
-    #[arg(long, hide = true, value_name = "FILE", num_args = 0..=1, require_equals = true)]
-    current: Option<Option<PathBuf>>,
     /// Print JSON.
-    #[arg(long, conflicts_with = "current")]
+    #[arg(long)]
     json: bool,
 }
 
@@ -47,15 +41,6 @@ pub(super) struct InfoArgs {
 
 impl ReproduceArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        if let Some(scenario) = self.current {
-            let args = CheckFixArgs {
-                recorded: self.recorded,
-                scenario,
-                outputs: ReportArgs::default(),
-                messages: MessageArgs::default(),
-            };
-            return args.run();
-        }
         let opened = self.recorded.open()?;
         let recording = &opened.recording;
         let hashes = counted(recording.chain.len() as u64, "state hash", "state hashes");

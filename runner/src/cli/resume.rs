@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
+use super::common::SweepArgs;
 use super::explore::BudgetArgs;
-use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
-use crate::campaign::ResumeOptions;
+use crate::campaign::{CampaignOptions, ResumeOptions};
 
 /// Continue a search that was interrupted or reached a limit.
 ///
@@ -28,20 +28,20 @@ pub(super) struct ResumeArgs {
     #[command(flatten)]
     budget: BudgetArgs,
     #[command(flatten)]
-    options: CommonRunArgs,
+    sweep: SweepArgs,
 }
 
 impl ResumeArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let mut options = self.options.run_options();
+        let mut options = self.sweep.run_options();
         let lifted = self.budget.apply(&mut options);
         let limits = ResumeOptions {
             rounds: self.rounds.or(lifted.rounds),
             stop_after: self.stop_after.or(lifted.stop_after),
             wall_limit_ns: self.wall_limit.or(lifted.wall_limit_ns),
         };
-        let campaign = self.options.campaign();
+        let campaign = self.sweep.campaign(CampaignOptions::default());
         let results = campaign.resume(&self.dir, &limits, &options)?;
-        self.options.publish_results(results)
+        self.sweep.common.publish(results)
     }
 }

@@ -1,25 +1,21 @@
-//! `chaosrun run FILE...` (also written `chaosrun FILE...`), and the options and final output that it
-//! shares with `explore`, `resume` and `minimize`.
+//! `chaosrun run FILE...` (also written `chaosrun FILE...`), the options that it shares with `explore`, and
+//! the final output of every command that writes reports.
 
-use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::common::SweepArgs;
 use super::diagnostics::MessageArgs;
-use super::engines::EngineArgs;
+use super::engines::KvmArgs;
 use super::outputs::{ReportArgs, style};
 use super::progress::say;
-use super::remote::RemoteArgs;
 use super::seeds::SeedsArg;
 use super::suite::SuiteArgs;
 use super::{Exit, Failure, OrExit, print, stdio, units};
 use crate::boot::MachineEngine;
 use crate::campaign::{
-    BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
-    SeedChoice, SelectedScenario,
+    Campaign, CampaignOptions, RunOptions, RunResults, SeedChoice, SelectedScenario,
 };
-use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
 use crate::outcome::model::{ReportDocument, ReportExitStatus};
 use crate::outcome::text::{path_argument, shell_line};
@@ -30,16 +26,19 @@ use crate::scenario::vocab::NEWEST_MODEL;
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArgs {
     /// Scenario files (KDL or TOML), Compose files, or directories to search for them.
-    #[arg(required_unless_present = "from")]
+    #[arg(required_unless_present = "snapshot")]
     files: Vec<PathBuf>,
     /// Resume a snapshot from `chaosrun snapshot take` instead of booting.
-    #[arg(long = "snapshot", alias = "from", value_name = "SNAPSHOT",
+    #[arg(long, value_name = "SNAPSHOT",
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings",
                                 "load", "check", "default_engine"])]
-    from: Option<PathBuf>,
-    /// After a pass, require that the scenario catches every canary: faults that no system survives.
-    #[arg(long)]
-    canaries: bool,
+    snapshot: Option<PathBuf>,
+    /// Run this seed instead of the scenario's seeds.
+    #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// Run an inclusive range of seeds, e.g. `1..20`.
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<SeedsArg>,
     /// The execution engine of the nodes that do not name their own.
     #[arg(long = "engine", value_enum, value_name = "ENGINE")]
     default_engine: Option<MachineEngine>,
@@ -50,93 +49,57 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
     cpu: Option<u64>,
     #[command(flatten)]
-    suite: SuiteArgs,
+    kvm: KvmArgs,
     #[command(flatten)]
-    options: CommonRunArgs,
+    scenarios: ScenarioArgs,
 }
 
-/// The options shared by all commands that run scenarios and write reports.
+/// The options of the commands that start from scenario files.
 #[derive(Debug, clap::Args)]
-pub(super) struct CommonRunArgs {
-    #[command(flatten)]
-    selection: SelectionArgs,
-    /// Run this seed instead of the scenario's seeds.
-    #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
-    seed: Option<u64>,
-    /// Run an inclusive range of seeds, e.g. `1..20`.
-    #[arg(long, value_name = "A..B")]
-    seeds: Option<SeedsArg>,
-    /// Number of threads [default: one per CPU]. Does not affect results.
-    #[arg(short, long, value_name = "N")]
-    jobs: Option<NonZeroUsize>,
+pub(super) struct ScenarioArgs {
     /// The output directory (default: `chaosrun-out/<scenario>`).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Delete an earlier search's findings from the output directory.
-    #[arg(long)]
-    discard_findings: bool,
-    /// Try the findings in this store first, and add new ones to it.
-    #[arg(long, value_name = "DIR")]
-    findings: Option<PathBuf>,
     /// Start no more runs after the first failure.
     #[arg(long)]
     fail_fast: bool,
-    /// Which seeds to run twice, to compare their state hashes.
-    #[arg(
-        long = "check-determinism",
-        alias = "replay",
-        value_enum,
-        default_value = "first",
-        value_name = "WHICH"
-    )]
-    replay: ReplayMode,
-    /// Write a recording of every run, not only of runs that do not pass.
+    /// After a pass, require that the scenario catches every canary: faults that no system survives.
     #[arg(long)]
-    record: bool,
-    /// Whether to restore cached boots or boot from power-on. Does not affect results.
-    #[arg(long, value_enum, default_value_t, value_name = "HOW")]
-    boot: BootMode,
-    /// Serve a live dashboard of the sweep or search [default: 127.0.0.1:8080].
-    #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true)]
-    dashboard: Option<Option<SocketAddr>>,
+    canaries: bool,
     #[command(flatten)]
-    engine: EngineArgs,
+    suite: SuiteArgs,
     #[command(flatten)]
-    remote: RemoteArgs,
+    selection: SelectionArgs,
     #[command(flatten)]
-    outputs: ReportArgs,
-    #[command(flatten)]
-    messages: MessageArgs,
+    pub sweep: SweepArgs,
 }
 
 impl RunArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let campaign = self.options.campaign();
-        let mut options = self.options.run_options();
-        options.canaries = self.canaries;
+        let common = &self.scenarios.sweep.common;
+        let campaign = self.scenarios.campaign(self.kvm);
+        let mut options = self.scenarios.run_options(self.seed);
+        if let Some(range) = self.seeds {
+            options.seeds = SeedChoice::Many(range.seeds);
+        }
         options.time_budget = self.time.map(Duration::from_nanos);
         options.cpu_budget = self.cpu.map(Duration::from_nanos);
-        if let Some(path) = &self.from {
-            return self
-                .options
-                .publish_results(campaign.run_snapshot(path, &options)?);
+        if let Some(path) = &self.snapshot {
+            return common.publish(campaign.run_snapshot(path, &options)?);
         }
-        let scenarios = self.options.load(
-            &campaign,
-            &self
-                .suite
-                .apply(&self.files, self.default_engine, options.out.as_deref())?,
-        )?;
-        if let Some(hint) = self.options.seeds.and_then(SeedsArg::hint) {
+        let scenarios =
+            self.scenarios
+                .load(&campaign, &self.files, self.default_engine, &options.seeds)?;
+        if let Some(hint) = self.seeds.and_then(SeedsArg::hint) {
             say(&hint);
         }
         let results = campaign.run(&scenarios, &options)?;
-        let next = if scenarios.len() == 1 && !self.options.messages.is_json() {
+        let next = if scenarios.len() == 1 && !common.messages.is_json() {
             next_command(&results.document)
         } else {
             None
         };
-        let exit = self.options.publish_results(results)?;
+        let exit = common.publish(results)?;
         if let (Exit::Passed, Some(next)) = (exit, next) {
             say(&format!("        to search other timelines: {next}"));
         }
@@ -155,59 +118,38 @@ fn next_command(document: &ReportDocument) -> Option<String> {
     .then(|| shell_line(&["chaosrun", "explore", &file, "--for", "10m"]))
 }
 
-impl CommonRunArgs {
-    /// The campaign that these options describe.
-    pub(super) fn campaign(&self) -> Campaign {
-        self.campaign_exporting(Vec::new())
-    }
-
-    /// Like [`Self::campaign`], for a command that writes further files.
-    pub(super) fn campaign_exporting(&self, files: ExportedFiles) -> Campaign {
-        let options = CampaignOptions {
-            jobs: self.jobs,
-            boot: self.boot,
-            engine: self.engine.options(),
+impl ScenarioArgs {
+    pub fn campaign(&self, kvm: KvmArgs) -> Campaign {
+        self.sweep.campaign(CampaignOptions {
+            engine: kvm.options(),
             selection: self.selection.clone(),
-            remote: self.remote.options(),
-            exports: [files, self.outputs.exports()].concat(),
             ..CampaignOptions::default()
-        };
-        super::campaign::create_with(options, self.messages.clone(), self.dashboard)
+        })
     }
 
-    pub(super) fn run_options(&self) -> RunOptions {
+    pub fn run_options(&self, seed: Option<u64>) -> RunOptions {
         RunOptions {
-            seeds: self.seed_choice(),
+            seeds: seed.map_or(SeedChoice::Scenario, SeedChoice::One),
             out: self.out.clone(),
-            discard_findings: self.discard_findings,
             fail_fast: self.fail_fast,
-            replay: self.replay,
-            record: self.record,
-            findings: self.findings.clone().map(FindingsStore::new),
-            ..RunOptions::default()
-        }
-    }
-
-    fn seed_choice(&self) -> SeedChoice {
-        match (self.seed, self.seeds) {
-            (Some(seed), _) => SeedChoice::One(seed),
-            (None, Some(range)) => SeedChoice::Many(range.seeds),
-            (None, None) => SeedChoice::Scenario,
+            canaries: self.canaries,
+            ..self.sweep.run_options()
         }
     }
 
     /// Loads the scenarios that have seeds to run in this CI partition.
-    pub(super) fn load(
+    pub fn load(
         &self,
         campaign: &Campaign,
         files: &[PathBuf],
+        engine: Option<MachineEngine>,
+        seeds: &SeedChoice,
     ) -> Result<Vec<SelectedScenario>, Failure> {
-        Ok(campaign.load_with(files, NEWEST_MODEL, None, &self.seed_choice())?)
-    }
-
-    /// Prints the results and writes the extra reports that these options request.
-    pub(super) fn publish_results(&self, results: RunResults) -> Result<Exit, Failure> {
-        publish(results, &self.outputs, &self.messages)
+        let no_build = campaign.options().no_build;
+        let files = self
+            .suite
+            .apply(files, engine, self.out.as_deref(), no_build)?;
+        Ok(campaign.load_with(&files, NEWEST_MODEL, None, seeds)?)
     }
 }
 

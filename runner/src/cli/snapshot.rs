@@ -1,18 +1,18 @@
 //! `chaosrun snapshot take|info`: saves a run at a virtual time to a file, and describes such
 //! files.
 
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::common::ExecutionArgs;
 use super::guest::MachineArgs;
 use super::reproduce::print_facts;
-use super::{Exit, Failure, OrExit, boot, files, print, units};
-use crate::campaign::files::check_exist;
+use super::{Exit, Failure, OrExit, boot, print, units};
+use crate::campaign::files::{check_exist, is_directory};
 use crate::campaign::snapshot::{read, read_machine, reject_machine_snapshot};
-use crate::campaign::{BootMode, CampaignOptions, SnapshotOutcome};
+use crate::campaign::{CampaignOptions, SnapshotOutcome};
 use crate::export::ExportKind;
 use crate::filter::SelectionArgs;
 use crate::outcome::time::human_duration;
@@ -56,17 +56,13 @@ struct TakeArgs {
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     at: u64,
     /// The snapshot file to write.
-    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
+    #[arg(short, long = "out", value_name = "FILE")]
     output: PathBuf,
     /// The seed [default: the scenario's first].
     #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
-    /// Number of threads [default: one per CPU]. Does not affect results.
-    #[arg(short, long, value_name = "N")]
-    jobs: Option<NonZeroUsize>,
-    /// Whether to restore cached boots or boot from power-on. Does not affect results.
-    #[arg(long, value_enum, default_value_t, value_name = "HOW")]
-    boot: BootMode,
+    #[command(flatten)]
+    execution: ExecutionArgs,
     #[command(flatten)]
     selection: SelectionArgs,
 }
@@ -107,16 +103,14 @@ impl TakeArgs {
     fn run(self) -> Result<Exit, Failure> {
         let path = self.scenario.clone();
         let is_scenario = is_loadable(&path);
-        if !is_scenario && !files::is_directory(&path) {
+        if !is_scenario && !is_directory(&path) {
             return self.take_machine();
         }
         check_exist(std::slice::from_ref(&path))?;
         if self.initrd.is_some() {
             return Err(TakeUsageError::Initrd { path }).or_exit(Exit::Usage);
         }
-        let campaign = super::campaign::create(CampaignOptions {
-            jobs: self.jobs,
-            boot: self.boot,
+        let campaign = self.execution.campaign(CampaignOptions {
             selection: self.selection,
             exports: ExportKind::Recording.file(Some(&self.output)),
             ..CampaignOptions::default()
@@ -147,7 +141,7 @@ impl TakeArgs {
         }
         reject_machine_snapshot(&path)?;
         let guest = MachineArgs::of(path.display().to_string(), self.initrd, self.seed);
-        boot::BootArgs::for_snapshot(guest, self.at, self.output, self.boot).run()
+        boot::BootArgs::for_snapshot(guest, self.at, self.output, &self.execution).run()
     }
 }
 

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::{Exit, Failure, OrExit, files};
+use super::{Exit, Failure, OrExit};
 use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::boot::MachineEngine;
 use crate::campaign::kept_scenario::OPTIONS_HEADER;
@@ -62,14 +62,13 @@ impl SuiteArgs {
         files: &[PathBuf],
         engine: Option<MachineEngine>,
         out: Option<&Path>,
+        no_build: bool,
     ) -> Result<Vec<PathBuf>, Failure> {
         let file = match files {
             _ if self.load.is_empty() && self.check.is_empty() && engine.is_none() => {
                 return Ok(files.to_vec());
             }
-            _ if files::no_build() => {
-                Err(SuiteError::Usage("cannot be combined with `--no-build`"))
-            }
+            _ if no_build => Err(SuiteError::Usage("cannot be combined with `--no-build`")),
             [file] if !file.is_dir() => Ok(file),
             _ => Err(SuiteError::Usage("apply to exactly one file")),
         };

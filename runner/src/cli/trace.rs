@@ -28,7 +28,7 @@ enum TraceCommand {
     /// Record the KVM events of a process or a command. Needs root.
     Live(TraceLiveArgs),
     /// Find the first difference between two traces. Exits with 6 if there is one.
-    #[command(name = "diff", alias = "verify")]
+    #[command(name = "diff")]
     Verify(TraceVerifyArgs),
     /// Count the events of each kind, and the exits by reason.
     Stats {
@@ -45,7 +45,7 @@ enum TraceCommand {
         #[command(flatten)]
         input: TraceInputArgs,
         /// The JSON file to write.
-        #[arg(short, long = "out", alias = "output", value_name = "FILE")]
+        #[arg(short, long = "out", value_name = "FILE")]
         output: PathBuf,
     },
 }
@@ -60,7 +60,7 @@ struct TraceLiveArgs {
     #[arg(short, long)]
     pid: Option<u32>,
     /// The trace file to write.
-    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
+    #[arg(short, long = "out", value_name = "FILE")]
     output: PathBuf,
     /// Stop after this much time, such as `10s`, and terminate the command.
     #[arg(long, value_parser = units::duration)]

@@ -8,11 +8,13 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
 use super::boot::GuestEndError;
-use super::files::is_directory;
+use super::common::SandboxArgs;
+use super::files::BuildArgs;
 use super::guest::MachineArgs;
 use super::remote::RemoteArgs;
 use super::{Exit, Failure, campaign, print, units};
 use crate::boot::{self, KernelRun, MachineEnd, MachineLimits};
+use crate::campaign::files::is_directory;
 use crate::campaign::{BootMode, CampaignOptions, SeedChoice, Verification, VerifyOptions};
 use crate::filter::SelectionArgs;
 use crate::plan::artifacts::KERNELS;
@@ -52,10 +54,14 @@ pub(super) struct VerifyArgs {
     selection: SelectionArgs,
     #[command(flatten)]
     remote: RemoteArgs,
+    #[command(flatten)]
+    build: BuildArgs,
+    #[command(flatten)]
+    sandbox: SandboxArgs,
 }
 
 /// The options that apply to a scenario. The scenario file sets everything else.
-const SCENARIO_OPTIONS: [&str; 21] = [
+const SCENARIO_OPTIONS: [&str; 20] = [
     "no_sandbox",
     "no_build",
     "verbose",
@@ -72,7 +78,6 @@ const SCENARIO_OPTIONS: [&str; 21] = [
     "partition",
     "on",
     "lease",
-    "audit",
     "creds",
     "tls_ca",
     "tls_cert",
@@ -119,14 +124,16 @@ fn is_scenario(file: &Path) -> bool {
 
 impl VerifyArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let campaign = campaign::create(CampaignOptions {
+        let options = CampaignOptions {
             jobs: self.jobs,
             boot: self.boot,
             engine: self.guest.engine_options(),
             selection: self.selection,
             remote: self.remote.options(),
+            no_build: self.build.no_build,
             ..CampaignOptions::default()
-        });
+        };
+        let campaign = campaign::create(options, self.sandbox);
         let file = Path::new(&self.guest.kernel);
         if is_scenario(file) {
             let options = VerifyOptions {

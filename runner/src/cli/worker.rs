@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use super::common::SandboxArgs;
 use super::progress::say;
 use super::remote::ServerAuthArgs;
 use super::{Exit, Failure, campaign, units};
@@ -28,14 +29,17 @@ pub(super) struct WorkerArgs {
     exit_when_idle: Option<u64>,
     #[command(flatten)]
     auth: ServerAuthArgs,
+    #[command(flatten)]
+    sandbox: SandboxArgs,
 }
 
 impl WorkerArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let campaign = campaign::create(CampaignOptions {
+        let options = CampaignOptions {
             jobs: self.jobs,
             ..CampaignOptions::default()
-        });
+        };
+        let campaign = campaign::create(options, self.sandbox);
         let options = WorkOptions {
             name: self.name,
             exit_when_idle: self.exit_when_idle.map(Duration::from_nanos),

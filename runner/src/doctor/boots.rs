@@ -54,7 +54,7 @@ pub(crate) fn check_boots(
         let mut has_booted = true;
         for (subject, words) in [
             ("boots to user space", ["boot", "--boot=fresh"]),
-            ("ten boots are identical", ["verify", "-n10"]),
+            ("ten boots are identical", ["check-determinism", "-n10"]),
         ] {
             let (result, output) = if has_booted {
                 announce(&format!(

@@ -85,7 +85,7 @@ fn a_bare_guest_prints_the_same_on_kvm_and_caveats_are_reported() {
     let output = dir.run(&["boot", guest, "--engine", "kvm", "--pin", &pin]);
     assert_exit(&output, 0, &["powered off", "RDTSC"]);
     assert_eq!(stdout(&output), "hello\n");
-    let verified = dir.run(&["verify", guest, "--engine", "kvm", "-n", "3"]);
+    let verified = dir.run(&["check-determinism", guest, "--engine", "kvm", "-n", "3"]);
     assert_exit(&verified, 0, &[]);
 }
 
@@ -124,7 +124,15 @@ fn avx2_is_on_by_default_and_opt_in_on_kvm() {
     if finding.unwrap()["verdict"] == "good" {
         assert_exit(&output, 0, &["powered off"]);
         assert_eq!(stdout(&output), "enabled\n");
-        let verify = ["verify", guest, "--engine", "kvm", "--avx2", "-n", "3"];
+        let verify = [
+            "check-determinism",
+            guest,
+            "--engine",
+            "kvm",
+            "--avx2",
+            "-n",
+            "3",
+        ];
         assert_exit(&dir.run(&verify), 0, &[]);
     } else {
         assert_exit(&output, 69, &["lacks AVX2"]);
@@ -198,7 +206,7 @@ fn pinning_nodes_does_not_change_the_result_and_needs_existing_cpus() {
     assert_ne!(hash("memory \"48MiB\"; speed 10"), free);
     let missing = CLUSTER.replace("memory", &format!("pin {own} 4095; memory"));
     fs::write(dir.path(file), missing).unwrap();
-    for command in [vec![file], vec!["verify", file]] {
+    for command in [vec![file], vec!["check-determinism", file]] {
         let output = dir.run(&command);
         assert_exit(&output, 69, &["`n1` of `bare`", "host CPU 4095"]);
     }
@@ -236,13 +244,13 @@ fn a_plan_runs_on_kvm_and_its_report_lists_the_caveats() {
     }
     dir.guest(&[bare::print("hello\n"), bare::power_off()]);
     let file = cluster(&dir);
-    let output = dir.run(&[file, "--out", "out", "--replay", "all"]);
+    let output = dir.run(&[file, "--out", "out", "--check-determinism", "all"]);
     assert_exit(&output, 0, &[]);
     let report = report(&dir);
     assert_eq!(report["run"]["engine"], "kvm");
     let caveats = report["run"]["caveats"].to_string();
     assert!(caveats.contains("n1, n2: RDTSC"), "{caveats}");
-    assert_exit(&dir.run(&["verify", file, "-n", "3"]), 0, &[]);
+    assert_exit(&dir.run(&["check-determinism", file, "-n", "3"]), 0, &[]);
 }
 
 #[test]
@@ -254,7 +262,7 @@ fn a_plan_whose_guest_never_exits_is_nondeterminism_unless_that_is_allowed() {
     }
     dir.guest(&[bare::print("hello\n"), bare::spin()]);
     let file = cluster(&dir);
-    let run = [file, "--out", "out", "--replay", "none"];
+    let run = [file, "--out", "out", "--check-determinism", "none"];
     let refused = dir.run(&[&run[..], &["--patience", "20"]].concat());
     assert_exit(&refused, 6, &[]);
     let properties = report(&dir)["properties"].to_string();
@@ -285,7 +293,7 @@ fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
     };
     dir.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
     let file = cluster(&dir);
-    for command in [vec![file], vec!["verify", file]] {
+    for command in [vec![file], vec!["check-determinism", file]] {
         let output = dir.run(&command);
         assert_exit(&output, 69, &["`n1` of `bare`", cannot, "exact"]);
     }

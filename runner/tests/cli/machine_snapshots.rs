@@ -57,7 +57,7 @@ fn a_restored_machine_ends_like_an_uninterrupted_one() {
         ("12345678ns", false),
         ("1s", false),
     ] {
-        assert_exit(&boot(&[guest, "--for", at, "--keep", "kept"]), 0, &[]);
+        assert_exit(&boot(&[guest, "--for", at, "--save", "kept"]), 0, &[]);
         let resumed = boot(&["kept"]);
         assert_exit(&resumed, 0, &["powered off", "restored from a snapshot"]);
         assert_eq!(summary(&resumed), summary(&whole), "{at}");
@@ -141,13 +141,13 @@ fn snapshot_take_accepts_a_kernel() {
 fn unusable_machine_snapshots_are_refused_by_name() {
     let dir = TestDir::new();
     let guest = printing_guest(&dir);
-    let keep = ["boot", guest, "--for", "5ms", "--keep", "kept"];
+    let keep = ["boot", guest, "--for", "5ms", "--save", "kept"];
     assert_exit(&dir.run(&keep), 0, &[]);
     let past = dir.run(&["boot", "kept", "--for", "1ms"]);
     assert_exit(&past, 2, &["boot::past", "already at 5 ms"]);
     let other = dir.run(&["boot", "kept", "--memory", "1GiB"]);
     assert_exit(&other, 2, &["`--memory <SIZE>` configures a new machine"]);
-    let run = dir.run(&["run", "--from", "kept"]);
+    let run = dir.run(&["run", "--snapshot", "kept"]);
     assert_exit(&run, 2, &["`chaosrun boot kept` resumes it"]);
     let good = fs::read(dir.path("kept")).unwrap();
     for at in [8, 20, 60, good.len() / 2, good.len() - 1] {
@@ -173,6 +173,6 @@ fn unusable_machine_snapshots_are_refused_by_name() {
         .output()
         .unwrap();
     assert_exit(&refused, 69, &["the machine", "memory"]);
-    let nowhere = ["boot", guest, "--for", "5ms", "--keep", "no/such/kept"];
+    let nowhere = ["boot", guest, "--for", "5ms", "--save", "no/such/kept"];
     assert_exit(&dir.run(&nowhere), 69, &["boot::unwritable"]);
 }

@@ -145,7 +145,7 @@ fn equal_runs_are_verified() {
     let dir = TestDir::new();
     let guest = dir.guest(&[bare::print("x"), bare::spin()]);
     let output = dir.run(&[
-        "verify",
+        "check-determinism",
         guest,
         "-n",
         "3",
@@ -164,11 +164,15 @@ fn equal_runs_are_verified() {
 fn one_run_cannot_be_compared_with_itself() {
     let dir = TestDir::new();
     let guest = dir.guest(&[bare::power_off()]);
-    assert_exit(&dir.run(&["verify", guest, "-n", "1"]), 2, &["1 is not in"]);
+    assert_exit(
+        &dir.run(&["check-determinism", guest, "-n", "1"]),
+        2,
+        &["1 is not in"],
+    );
 }
 
 #[test]
-fn verify_refuses_options_that_do_not_apply_to_its_input() {
+fn check_determinism_refuses_options_that_do_not_apply_to_its_input() {
     let dir = TestDir::new();
     let guest = dir.guest(&[bare::power_off()]);
     let options = [
@@ -178,17 +182,56 @@ fn verify_refuses_options_that_do_not_apply_to_its_input() {
         ["--engine", "exact"],
     ];
     for option in options {
-        let output = dir.run(&["verify", "raft.kdl", option[0], option[1]]);
+        let output = dir.run(&["check-determinism", "raft.kdl", option[0], option[1]]);
         assert_exit(&output, 2, &[option[0], "applies only to a kernel"]);
     }
-    let output = dir.run(&["verify", "raft.toml", "initrd.img"]);
+    let output = dir.run(&["check-determinism", "raft.toml", "initrd.img"]);
     assert_exit(&output, 2, &["[INITRD]", "applies only to a kernel"]);
-    let output = dir.run(&["verify", guest, "--jobs", "2"]);
+    let output = dir.run(&["check-determinism", guest, "--jobs", "2"]);
     assert_exit(&output, 2, &["--jobs", "applies only to a scenario"]);
     // These options apply to scenarios, so the only error is the missing file.
     let suited = ["--seed", "3", "-n", "2", "--jobs", "1", "--interpret"];
-    let output = dir.run(&[&["verify", "raft.kdl"], &suited[..]].concat());
+    let output = dir.run(&[&["check-determinism", "raft.kdl"], &suited[..]].concat());
     assert_exit(&output, 3, &["raft.kdl"]);
+}
+
+#[test]
+fn a_command_refuses_the_options_that_it_would_not_use() {
+    let dir = TestDir::new();
+    for (command, options) in [
+        (
+            "minimize out",
+            "--findings=store --filterset=all() --partition=1/2 --seed=2 --seeds=1..2 --fail-fast \
+             --check-determinism=all --record --dashboard",
+        ),
+        (
+            "resume out",
+            "--seed=2 --seeds=1..2 --out=other --filterset=all() --partition=1/2 --fail-fast \
+             --allow-nondeterminism",
+        ),
+        (
+            "explore a.kdl",
+            "--seeds=1..2 --allow-nondeterminism --patience=1",
+        ),
+        (
+            "crash-test --adapter=a",
+            "--seeds=1..2 --fail-fast --filterset=all() --partition=1/2 --allow-nondeterminism",
+        ),
+        ("check-determinism a.kdl", "--audit=5"),
+        ("new demo", "--no-build --no-sandbox --version"),
+        ("check a.kdl", "--no-sandbox"),
+        ("boot tiny", "--no-build"),
+    ] {
+        for option in options.split(' ') {
+            let args = Vec::from_iter(command.split(' ').chain([option]));
+            let name = option.split('=').next().unwrap();
+            assert_exit(
+                &dir.run(&args),
+                2,
+                &[&format!("unexpected argument '{name}'")],
+            );
+        }
+    }
 }
 
 #[test]

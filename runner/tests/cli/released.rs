@@ -179,7 +179,7 @@ fn determinism_logs_are_read_and_their_models_write_the_same() {
         let output = dir.run(
             &[
                 &boot[..],
-                &["--model", &model.to_string(), "--dlog", "new.dlog"],
+                &["--machine-model", &model.to_string(), "--dlog", "new.dlog"],
             ]
             .concat(),
         );
@@ -240,9 +240,9 @@ fn a_packed_recording_is_minimized_without_its_project() {
 }
 
 #[test]
-fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
+fn a_plain_recording_names_the_file_that_changed_and_offers_check_fix() {
     let dir = project("678e370");
-    assert_exit(&dir.run(&["reproduce", "--current", "plain.crr"]), 1, &[]);
+    assert_exit(&dir.run(&["check-fix", "plain.crr"]), 1, &[]);
     let current = dir.state_hash("plain/current/report.json");
     assert_eq!(
         current,
@@ -258,14 +258,14 @@ fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
             "the recorded programs cannot be run",
         ),
         (
-            &["run", "--from", "run.snap"],
+            &["run", "--snapshot", "run.snap"],
             0,
             "no variations were tried",
         ),
     ] {
         let expected = ["`guest.elf` has changed", "check-fix"];
         assert_exit(&dir.run(args), 69, &expected);
-        let output = dir.run(&["reproduce", "--current", args[args.len() - 1]]);
+        let output = dir.run(&["check-fix", args[args.len() - 1]]);
         assert_exit(&output, code, &["against the current scenario.kdl"]);
         assert!(stdout(&output).contains(why));
     }
@@ -275,7 +275,7 @@ fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
 fn a_snapshot_continues_to_the_end_that_the_release_reached() {
     for (release, _) in releases_with_models() {
         let dir = project(release);
-        let output = dir.run(&["run", "--from", "run.snap", "--out", "out"]);
+        let output = dir.run(&["run", "--snapshot", "run.snap", "--out", "out"]);
         assert_exit(&output, 1, &["restoring the snapshot by replaying"]);
         assert_eq!(
             dir.state_hash("out/report.json"),
@@ -411,11 +411,7 @@ fn new_files_outlive_their_project() {
 
     dir.remove_the_project();
     assert_replayed(&dir.run(&["reproduce", "out"]));
-    assert_exit(
-        &dir.run(&["reproduce", "--current", "out"]),
-        69,
-        &["--scenario FILE"],
-    );
+    assert_exit(&dir.run(&["check-fix", "out"]), 69, &["--scenario FILE"]);
     assert_exit(&dir.run(&["minimize", "out"]), 1, &["needs"]);
     let changed = [
         "whatif",
@@ -428,7 +424,7 @@ fn new_files_outlive_their_project() {
     assert_exit(&dir.run(&changed), 0, &[]);
     assert_exit(&dir.run(&["reproduce", "other.crr"]), 0, &[]);
     assert_exit(
-        &dir.run(&["run", "--from", "new.snap", "--out", "on"]),
+        &dir.run(&["run", "--snapshot", "new.snap", "--out", "on"]),
         1,
         &[],
     );
@@ -450,7 +446,7 @@ fn new_files_outlive_their_project() {
 fn current_refuses_a_cluster_without_the_targets_of_the_faults() {
     let dir = project("678e370");
     dir.edit("scenario.kdl", r#""b""#, r#""c""#);
-    let output = dir.run(&["reproduce", "--current=scenario.kdl", "packed.crr"]);
+    let output = dir.run(&["check-fix", "--scenario=scenario.kdl", "packed.crr"]);
     assert_exit(&output, 3, &["the node `b`"]);
 }
 

@@ -32,7 +32,11 @@ fn recordings_and_snapshots_need_no_project() {
         dir.remove_the_project();
         assert_replayed(&dir.run(&["reproduce", "plain.crr"]));
         assert_exit(&dir.run(&["minimize", "plain.crr"]), 1, &["needs"]);
-        assert_exit(&dir.run(&["run", "--from=run.snap", "--out=out"]), 1, &[]);
+        assert_exit(
+            &dir.run(&["run", "--snapshot=run.snap", "--out=out"]),
+            1,
+            &[],
+        );
         assert_eq!(
             dir.state_hash("out/report.json"),
             dir.state_hash("report.json")
@@ -105,7 +109,7 @@ fn kvm_traces_are_compared() {
     assert!(!traced.is_empty());
     for dir in traced {
         std::fs::copy(dir.path("trace.jsonl"), dir.path("other.jsonl")).unwrap();
-        let verify = || dir.run(&["trace", "verify", "trace.jsonl", "other.jsonl"]);
+        let verify = || dir.run(&["kvm-trace", "diff", "trace.jsonl", "other.jsonl"]);
         assert_exit(&verify(), 0, &[]);
         // The guest's first output, `r`.
         dir.edit("other.jsonl", ",114]", ",115]");

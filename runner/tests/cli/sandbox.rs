@@ -135,13 +135,16 @@ fn every_command_that_executes_guests_keeps_only_its_own_directories() {
         ("bare.kdl --partition 1/1 --out shard", 1),
         ("merge shard --out out", 1),
         ("minimize first --out out --keep tests/kept.kdl", 1),
-        ("verify bare.kdl -n2", 0),
+        ("check-determinism bare.kdl -n2", 0),
         ("reproduce first", 0),
-        ("reproduce first --current", 1),
-        ("replay bare.kdl", 0),
+        ("check-fix first", 1),
+        ("events bare.kdl", 0),
         ("debug first -c nodes", 0),
         ("shell first n1", 0),
-        ("profile first n1 --from start --to 1ms --folded stacks", 0),
+        (
+            "profile first n1 --from start --until 1ms --folded stacks",
+            0,
+        ),
         ("files first n1 / --at start -o copy", 2),
         ("coverage first --lcov lcov.info", 4),
         ("triage first --format html", 0),
@@ -149,10 +152,10 @@ fn every_command_that_executes_guests_keeps_only_its_own_directories() {
         ("whatif first --scenario bare.kdl --record other.crr", 0),
         ("pack other.crr -o packed.crr", 0),
         ("snapshot take bare.kdl --at 1ms -o run.snap", 0),
-        ("run --from run.snap --out out", 1),
-        ("boot ./guest --for 1ms --keep machine.snap --dlog log", 0),
+        ("run --snapshot run.snap --out out", 1),
+        ("boot ./guest --for 1ms --save machine.snap --dlog log", 0),
         ("boot machine.snap --for 2ms", 0),
-        ("verify ./guest --for 1ms -n2", 0),
+        ("check-determinism ./guest --for 1ms -n2", 0),
     ] {
         let (output, allowed) = probe(&dir, line, None);
         assert_exit(&output, code, &["NoNewPrivs: 1"]);
@@ -188,7 +191,7 @@ fn workers_and_coordinators_reach_only_the_port_of_their_server() {
             .flatten()
             .for_each(|mut peer| drop(peer.write(b"hello\r\n")))
     });
-    for command in ["worker", "verify bare.kdl --on"] {
+    for command in ["worker", "check-determinism bare.kdl --on"] {
         for host in ["127.0.0.1", "localhost"] {
             let (output, mut allowed) =
                 probe(&dir, &format!("{command} nats://{host}:{port}"), None);
@@ -247,7 +250,8 @@ fn named_files_behave_as_without_the_sandbox() {
     let Some(dir) = project() else { return };
     fs::write(dir.path("summary"), "earlier step\n").unwrap();
     let mut command = program::command_of("sh");
-    let script = r#""$0" bare.kdl --out out --json /dev/fd/7 --ctrf new/dir/ctrf.json 7>copy.json"#;
+    let script =
+        r#""$0" bare.kdl --out out --json-report /dev/fd/7 --ctrf new/dir/ctrf.json 7>copy.json"#;
     command
         .args(["-c", script, program::BINARY])
         .current_dir(dir.path("."));

@@ -287,7 +287,7 @@ fn a_directory_without_scenarios_is_reported() {
         &["check", "empty"],
         &["plan", "empty"],
         &["fmt", "empty"],
-        &["verify", "empty"],
+        &["check-determinism", "empty"],
         &["list", "empty"],
     ] {
         let none = chaosrun(dir.path(), command, &[]);
@@ -383,7 +383,7 @@ fn no_build_refuses_host_access_in_every_subcommand_that_loads_scenarios() {
         "run theirs/s.kdl",
         "theirs/s.kdl",
         "explore theirs/s.kdl",
-        "verify theirs/s.kdl",
+        "check-determinism theirs/s.kdl",
         "snapshot take theirs/s.kdl --at 1s -o s.snap",
     ] {
         let args: Vec<&str> = args.split(' ').chain(["--no-build"]).collect();
@@ -412,7 +412,7 @@ fn extensions_may_be_in_capitals() {
     }
     let check = chaosrun(dir.path(), &["check", "."], &[]);
     assert!(check.stderr.contains("A.KDL: ok") && check.stderr.contains("B.TOML: ok"));
-    for args in [&["C.Kdl"][..], &["verify", "C.Kdl"]] {
+    for args in [&["C.Kdl"][..], &["check-determinism", "C.Kdl"]] {
         let result = chaosrun(dir.path(), args, &[]);
         assert!(
             result.code == 3 && result.stderr.contains("memroy"),

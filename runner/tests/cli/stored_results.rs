@@ -25,7 +25,7 @@ fn merge(dir: &TestDir, options: &str) -> String {
 #[test]
 fn every_report_format_has_both_failures() {
     let dir = results();
-    let printed = merge(&dir, "--junit=j.xml --json=r.json --ctrf=c.json");
+    let printed = merge(&dir, "--junit=j.xml --json-report=r.json --ctrf=c.json");
     assert!(
         printed.contains("2 properties failed, 5 passed, 1 skipped"),
         "{printed}"

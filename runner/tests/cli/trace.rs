@@ -1,4 +1,4 @@
-//! `chaosrun trace` on bare-metal guests. On a host that cannot run or trace them, the tests print
+//! `chaosrun kvm-trace` on bare-metal guests. On a host that cannot run or trace them, the tests print
 //! `NOT CHECKED` and pass.
 
 use std::io::Write;
@@ -51,7 +51,7 @@ fn traceable() -> Option<TestDir> {
         let dir = TestDir::new();
         (
             doctor(&dir),
-            dir.run(&["trace", "live", "-o", "a", "--events=pio", "true"]),
+            dir.run(&["kvm-trace", "live", "-o", "a", "--events=pio", "true"]),
         )
     });
     let (report, attempt) = &*HOST;
@@ -67,7 +67,7 @@ fn traceable() -> Option<TestDir> {
 
 /// The guest's console output, according to the serial port writes in a trace.
 fn console(dir: &TestDir, trace: &str) -> String {
-    let dump = check(dir, &format!("chaosrun trace dump {trace}"), 0, "");
+    let dump = check(dir, &format!("chaosrun kvm-trace dump {trace}"), 0, "");
     let writes = dump
         .lines()
         .filter_map(|line| line.split_once("pio rw=1 port=0x3f8 size=1 count=1 val=0x"));
@@ -118,34 +118,42 @@ impl Drop for BackgroundScript {
 fn two_runs_of_a_deterministic_guest_are_equal() {
     let Some(dir) = traceable() else { return };
     for name in ["a", "b"] {
-        let script = format!("chaosrun trace live --output {name} -- {BOOT}");
+        let script = format!("chaosrun kvm-trace live --out {name} -- {BOOT}");
         assert_eq!(check(&dir, &script, 0, "0 lost").trim_end(), "hello");
     }
     assert_eq!(console(&dir, "a"), "hello");
     check(
         &dir,
-        "chaosrun trace verify a b --ignore-host-exits",
+        "chaosrun kvm-trace diff a b --ignore-host-exits",
         0,
         "equal",
     );
     check(
         &dir,
-        "chaosrun trace verify --trace-a a --trace-b b --events pio",
+        "chaosrun kvm-trace diff --trace-a a --trace-b b --events pio",
         0,
         "equal",
     );
     check(
         &dir,
-        "sed '$d' b > cut; chaosrun trace verify a cut",
+        "sed '$d' b > cut; chaosrun kvm-trace diff a cut",
         5,
         "`cut` is truncated",
     );
-    check(&dir, "chaosrun trace export a -o ./a", 2, "would overwrite");
+    check(
+        &dir,
+        "chaosrun kvm-trace export a -o ./a",
+        2,
+        "would overwrite",
+    );
     let json = |script| serde_json::from_str::<Value>(&check(&dir, script, 0, "")).unwrap();
-    let export = json("chaosrun trace export a -o a.json; cat a.json");
+    let export = json("chaosrun kvm-trace export a -o a.json; cat a.json");
     let entries = export["traceEvents"].as_array().unwrap().iter();
     let instants = entries.filter(|entry| entry["ph"] == "i").count();
-    assert_eq!(json("chaosrun trace stats a --json")["events"], instants);
+    assert_eq!(
+        json("chaosrun kvm-trace stats a --json")["events"],
+        instants
+    );
 }
 
 /// Prints 256 times `a` or `b`, depending on the parity of bits 8 to 15 of the time stamp counter.
@@ -174,21 +182,21 @@ fn a_guest_that_branches_on_rdtsc_differs_where_its_console_does() {
     let [a, b] = ["a", "b"].map(|name| {
         check(
             &dir,
-            &format!("chaosrun trace live -o {name} {BOOT}"),
+            &format!("chaosrun kvm-trace live -o {name} {BOOT}"),
             0,
             "",
         )
     });
     let mut pairs = a.bytes().zip(b.bytes()).enumerate();
     let (index, (left, right)) = pairs.find(|(_, (left, right))| left != right).unwrap();
-    let verify = "chaosrun trace verify a b --ignore-host-exits";
+    let verify = "chaosrun kvm-trace diff a b --ignore-host-exits";
     let report = check(
         &dir,
         verify,
         6,
         &format!("pio has val={left:#x} versus {right:#x}"),
     );
-    let dump = check(&dir, "chaosrun trace dump a", 0, "");
+    let dump = check(&dir, "chaosrun kvm-trace dump a", 0, "");
     let write = dump
         .lines()
         .filter(|line| line.contains("port=0x3f8"))
@@ -207,7 +215,7 @@ fn lost_events_are_counted_and_make_verify_inconclusive() {
     dir.guest(&[bare::print(&"x".repeat(500)), bare::power_off()]);
     // The recorder is stopped while the guest runs, so the small buffer overflows on any host.
     let command = format!("sh -c 'kill -STOP $PPID; {BOOT}; kill -CONT $PPID'");
-    let live = "chaosrun trace live --events pio";
+    let live = "chaosrun kvm-trace live --events pio";
     check(&dir, &format!("{live} -o a {command}"), 0, "0 lost");
     check(
         &dir,
@@ -216,19 +224,19 @@ fn lost_events_are_counted_and_make_verify_inconclusive() {
         "events were lost",
     );
     let [all, delivered] = ["a", "b"].map(|name| {
-        check(&dir, &format!("chaosrun trace dump {name}"), 0, "")
+        check(&dir, &format!("chaosrun kvm-trace dump {name}"), 0, "")
             .lines()
             .count()
     });
     let expected = format!("inconclusive: `b` lost {} events", all - delivered);
-    check(&dir, "chaosrun trace verify a b", 5, &expected);
-    check(&dir, "chaosrun trace verify b b", 5, &expected);
+    check(&dir, "chaosrun kvm-trace diff a b", 5, &expected);
+    check(&dir, "chaosrun kvm-trace diff b b", 5, &expected);
 }
 
 #[test]
 fn only_the_target_is_recorded() {
     let Some(dir) = traceable() else { return };
-    let live = "exec chaosrun trace live --events pio";
+    let live = "exec chaosrun kvm-trace live --events pio";
     let target = BackgroundScript::start(&dir, &format!("read go; exec {BOOT}"));
     let mut attached =
         BackgroundScript::start(&dir, &format!("{live} -o a --pid {}", target.0.id()));
@@ -258,7 +266,7 @@ fn targets_are_found_inside_pid_namespaces() {
     let Some(dir) = traceable().filter(|dir| host_allows(dir, "unshare -pf true")) else {
         return;
     };
-    let live = "chaosrun trace live --events pio";
+    let live = "chaosrun kvm-trace live --events pio";
     check(
         &dir,
         &format!("unshare -pf {live} -o a unshare -pf {BOOT}"),
@@ -279,7 +287,7 @@ fn targets_are_found_inside_pid_namespaces() {
 #[test]
 fn the_time_limit_terminates_a_command_but_not_an_attached_process() {
     let Some(dir) = traceable() else { return };
-    let live = "chaosrun trace live --events pio --duration 50ms -o a";
+    let live = "chaosrun kvm-trace live --events pio --duration 50ms -o a";
     let mut target = BackgroundScript::start(&dir, "read never");
     check(
         &dir,
@@ -291,14 +299,14 @@ fn the_time_limit_terminates_a_command_but_not_an_attached_process() {
     // A surviving command would hold the pipe open, and print in the end.
     let script = format!("{live} sh -c 'for i in $(seq 600); do sleep 0.1; done; echo survived'");
     assert_eq!(check(&dir, &script, 5, "time limit was reached"), "");
-    check(&dir, "chaosrun trace verify a a", 5, "no events");
+    check(&dir, "chaosrun kvm-trace diff a a", 5, "no events");
 }
 
 #[test]
 fn ctrl_c_keeps_a_whole_trace() {
     let Some(dir) = traceable() else { return };
     let script = format!(
-        "exec chaosrun trace live --events pio -o a sh -c '{BOOT}; echo booted; read never'"
+        "exec chaosrun kvm-trace live --events pio -o a sh -c '{BOOT}; echo booted; read never'"
     );
     let mut recorder = BackgroundScript::start(&dir, &script);
     recorder.wait_for("booted");
@@ -308,7 +316,7 @@ fn ctrl_c_keeps_a_whole_trace() {
     assert_eq!(console(&dir, "a"), "hello");
     check(
         &dir,
-        "chaosrun trace stats a",
+        "chaosrun kvm-trace stats a",
         0,
         "0 lost; the recording was interrupted",
     );
@@ -318,7 +326,7 @@ fn ctrl_c_keeps_a_whole_trace() {
 #[ignore = "merge: takes seconds"]
 fn a_command_that_fails_is_reported_and_one_that_cannot_start_keeps_the_old_trace() {
     let Some(dir) = traceable() else { return };
-    let live = "chaosrun trace live --events pio -o a";
+    let live = "chaosrun kvm-trace live --events pio -o a";
     check(&dir, &format!("{live} sh -c 'exit 7'"), 1, "exit code 7");
     check(
         &dir,
@@ -326,7 +334,7 @@ fn a_command_that_fails_is_reported_and_one_that_cannot_start_keeps_the_old_trac
         2,
         "cannot trace `./missing`",
     );
-    check(&dir, "chaosrun trace stats a", 0, "exit code 7");
+    check(&dir, "chaosrun kvm-trace stats a", 0, "exit code 7");
 }
 
 #[test]
@@ -343,7 +351,7 @@ fn missing_privileges_or_tracepoints_give_one_message() {
         (without_kvm, "no KVM tracepoints"),
     ] {
         if host_allows(&dir, &format!("test -e /dev/kvm; {wrapper} true")) {
-            let script = format!("{wrapper} chaosrun trace live -o a touch started");
+            let script = format!("{wrapper} chaosrun kvm-trace live -o a touch started");
             let output = shell(&dir, &script).output().unwrap();
             assert_exit(&output, 69, &[expected]);
             assert_eq!(stderr(&output).matches("chaosrun::").count(), 1);
@@ -366,10 +374,10 @@ fn invalid_arguments_are_usage_errors() {
             "live -o a --events eoi --exclude irqchip true",
             "is excluded",
         ),
-        ("verify a", "<B>"),
+        ("diff a", "<B>"),
         ("stats missing", "`missing`"),
         ("dump guest", "first line is not"),
     ] {
-        check(&dir, &format!("chaosrun trace {args}"), 2, expected);
+        check(&dir, &format!("chaosrun kvm-trace {args}"), 2, expected);
     }
 }

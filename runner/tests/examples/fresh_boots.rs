@@ -79,7 +79,7 @@ fn assert_same(file: &Path) {
         command.args([
             "--seeds",
             "1..5",
-            "--replay",
+            "--check-determinism",
             "none",
             "--boot",
             boot,

@@ -116,19 +116,13 @@ impl Inputs {
     }
 
     fn state_hash(&self, program: &Path, case: &str) -> String {
-        let arguments = [
-            &format!("{case}.kdl"),
-            "--replay=none",
-            "--jobs=1",
-            "--out",
-            case,
-        ];
-        let output = self
-            .command(program)
-            .arg("run")
-            .args(arguments)
-            .output()
-            .unwrap();
+        let mut command = self.command(program);
+        command.args(["run", &format!("{case}.kdl"), "--jobs=1", "--out", case]);
+        // This only saves time, and the first releases lack the option.
+        if program == Path::new(program::BINARY) {
+            command.arg("--check-determinism=none");
+        }
+        let output = command.output().unwrap();
         let text = output_text(&output);
         // Verdicts may be corrected, so any is accepted.
         assert!(matches!(output.status.code(), Some(0 | 1 | 5)), "{text}");

@@ -111,7 +111,7 @@ fn child_is_equal(kernel: &str, vcpus: u32, run: u32, first: &Outcome) {
         "fresh",
         // Match the defaults of `MachineConfig`.
         "--avx2=false",
-        "--model=1",
+        "--machine-model=1",
     ]);
     command
         .args(["--hash-every", HASH_EVERY_OPTION])

@@ -30,7 +30,14 @@ fn crashed(program: &Path) -> std::path::PathBuf {
     );
     fs::write(dir.join("bank.kdl"), scenario).unwrap();
     let mut command = program::command();
-    command.args(["run", "bank.kdl", "--replay", "none", "--out", "out"]);
+    command.args([
+        "run",
+        "bank.kdl",
+        "--check-determinism",
+        "none",
+        "--out",
+        "out",
+    ]);
     let output = command.current_dir(dir).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     dir.join("out")
@@ -255,7 +262,14 @@ fn gdb_finds_a_program_and_its_libraries_by_itself() {
 }"#;
     fs::write(scratch.path().join("sleeps.kdl"), scenario).unwrap();
     let mut command = program::command();
-    command.args(["run", "sleeps.kdl", "--record", "--replay", "none", "--out"]);
+    command.args([
+        "run",
+        "sleeps.kdl",
+        "--record",
+        "--check-determinism",
+        "none",
+        "--out",
+    ]);
     let output = command.arg("out").current_dir(&scratch).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let script = ["info sharedlibrary", "backtrace", "detach"];
@@ -278,7 +292,7 @@ fn gdb_shows_the_backtrace_of_a_failed_assertion_in_a_crate() {
         "run",
         "--seed",
         "1",
-        "--replay",
+        "--check-determinism",
         "none",
         "-E",
         "scenario(double_vote)",

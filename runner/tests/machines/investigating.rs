@@ -36,7 +36,7 @@ impl Suspect {
         fs::write(suspect.path("test.kdl"), scenario).unwrap();
         for seed in 1..100 {
             let output = suspect.invoke(
-                &format!("run test.kdl --replay none --out out --seed {seed}"),
+                &format!("run test.kdl --check-determinism none --out out --seed {seed}"),
                 "",
             );
             if !output.status.success() {

@@ -66,7 +66,14 @@ fn assert_is_heard(dir: &Path, guest: &str) {
         fs::write(dir.join("test.kdl"), scenario).unwrap();
         let mut chaosrun = program::command();
         chaosrun.args([
-            "run", "test.kdl", "--replay", "none", "--out", "out", "--seed", seed,
+            "run",
+            "test.kdl",
+            "--check-determinism",
+            "none",
+            "--out",
+            "out",
+            "--seed",
+            seed,
         ]);
         let output = chaosrun.current_dir(dir).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");

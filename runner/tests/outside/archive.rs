@@ -67,7 +67,7 @@ fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
     fs::write(target.path().join("suite.kdl"), scenario).unwrap();
     let mut command = program::command();
     command
-        .args(["run", "suite.kdl", "--replay", "none"])
+        .args(["run", "suite.kdl", "--check-determinism", "none"])
         .env("CHAOSRUN_SNAPSHOTS", format!("http://{address}"))
         // Use an empty cache, since cached files would not be requested again.
         .env("XDG_CACHE_HOME", target.path())

@@ -131,7 +131,7 @@ fn runs_with_many_seeds_are_shown_as_they_end() {
     run.args([
         "--seeds",
         "1..5000",
-        "--replay",
+        "--check-determinism",
         "none",
         "--dashboard=127.0.0.1:0",
     ]);

@@ -88,7 +88,7 @@ fn a_host_without_apt_runs_the_same_as_one_with_apt() {
     .unwrap();
     let run = |name: &str, variables: &[(&str, &str)]| {
         let mut command = program::command();
-        command.args(["hello.kdl", "--replay", "none", "--out", name]);
+        command.args(["hello.kdl", "--check-determinism", "none", "--out", name]);
         command.env(
             "XDG_CACHE_HOME",
             scratch.path().join(format!("{name}-cache")),

@@ -29,8 +29,15 @@ pub fn report() -> &'static Path {
             "/../scenarios/bugs/raft-bugs.kdl"
         );
         let mut run = program::command();
-        run.arg(scenario)
-            .args(["-E", REPORT, "--seeds", "1..4", "--replay", "none", "--out"]);
+        run.arg(scenario).args([
+            "-E",
+            REPORT,
+            "--seeds",
+            "1..4",
+            "--check-determinism",
+            "none",
+            "--out",
+        ]);
         let output = run.arg(&dir).output().expect("start chaosrun");
         assert_eq!(
             output.status.code(),

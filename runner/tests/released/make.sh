@@ -31,7 +31,7 @@ cp -- {scenario,plan}.kdl guest.elf plan.json boot.{dlog,console} run/{report.js
 cp run/recording.crr plain.crr
 "$chaosrun" pack run -o packed.crr
 "$chaosrun" snapshot take scenario.kdl --at 100ms -o run.snap
-"$chaosrun" boot ./guest.elf --memory 32MiB --for 500us --keep machine.snap
+"$chaosrun" boot ./guest.elf --memory 32MiB --for 500us --save machine.snap
 fails explore scenario.kdl --out search --rounds 2 --branches 2 --stop-after 0
 cp --parents -- {plain,packed}.crr {run,machine}.snap search/checkpoint.json \
     search/start.snap search/findings/*/{recording.crr,scenario.kdl} "$target"
@@ -50,7 +50,7 @@ cp --parents --recursive -- islands/{checkpoint.json,start.snap,islands} {sweep,
 
 # Without root and KVM, the trace of an earlier release remains the only one.
 if ((EUID == 0)) && [[ -w /dev/kvm ]]; then
-    "$chaosrun" trace live --output "$target/trace.jsonl" --events pio --no-children -- \
+    "$chaosrun" kvm-trace live --out "$target/trace.jsonl" --events pio --no-children -- \
         "$chaosrun" boot ./guest.elf --memory 32MiB --engine kvm --for 100us
 fi
 

@@ -54,7 +54,7 @@ fn a_finding_has_only_the_action_that_it_needs_and_the_setting_that_was_drawn() 
     );
     // A fix is checked with the finding's setting.
     project
-        .invoke(&["reproduce", "out/findings/001", "--current"])
+        .invoke(&["check-fix", "out/findings/001"])
         .exits(PROPERTY_FAILED);
 }
 

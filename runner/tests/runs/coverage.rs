@@ -72,7 +72,7 @@ fn a_c_program_reports_sancov_coverage() {
                 .unwrap()
                 .success()
         );
-        let result = project.run(&["--replay", "none"]);
+        let result = project.run(&["--check-determinism", "none"]);
         result.exits(PASSED).report()["exploration"]["coverage"]
             .as_u64()
             .unwrap()
@@ -91,7 +91,7 @@ fn missing_instrumentation_falls_back_to_cpu_coverage_and_a_plateau_ends_the_sea
             "",
             &format!(r#"mode="random" coverage="{asked}" plateau=3"#),
         );
-        let result = project.run(&["--replay", "none"]);
+        let result = project.run(&["--check-determinism", "none"]);
         result
             .exits(PASSED)
             .prints(&format!("so coverage is `{instead}`"))
@@ -115,7 +115,10 @@ fn only_the_coverage_of_chosen_nodes_counts() {
             "",
             &format!(r#"rounds=1 coverage-on="{on}"; {busy}"#),
         );
-        project.run(&["--replay", "none"]).exits(PASSED).report()["exploration"]["coverage"]
+        project
+            .run(&["--check-determinism", "none"])
+            .exits(PASSED)
+            .report()["exploration"]["coverage"]
             .as_u64()
     });
     assert!(Some(0) < edges[0] && edges[0] < edges[1], "{edges:?}");

@@ -58,7 +58,7 @@ fn chaosrun(project: &Project, arguments: &[&str]) -> CrashResult {
 fn crash_test(project: &Project, arguments: &[&str]) -> CrashResult {
     chaosrun(
         project,
-        &[&["crash-test", "--json", "all.json"], arguments].concat(),
+        &[&["crash-test", "--json-report", "all.json"], arguments].concat(),
     )
 }
 

@@ -1,4 +1,4 @@
-//! The commands that analyze a recording: `debug`, `causes`, `whatif`, `triage` and `replay`.
+//! The commands that analyze a recording: `debug`, `causes`, `whatif`, `triage` and `events`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -268,7 +268,7 @@ fn the_frame_command_seeks_forwards_and_backwards() {
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/03-two-nodes-talk.kdl"
     );
-    let options = ["--record", "--replay", "none", "--out", "out"];
+    let options = ["--record", "--check-determinism", "none", "--out", "out"];
     passes(&chaosrun(
         project.path(),
         &[&["run", scenario], &options[..]].concat(),
@@ -626,7 +626,7 @@ fn triage_and_replay_describe_a_failure() {
     assert_eq!(json["finding"]["property"], "never: nmi", "{json:#}");
     let events = passes(&run_on_recording(
         &recording,
-        "replay",
+        "events",
         &["--grep", "nmi fault on", "--json"],
     ));
     let events: Vec<Value> = events
@@ -650,11 +650,11 @@ fn triage_and_replay_describe_a_failure() {
         "{}",
         output_text(&early)
     );
-    // `replay` recomputes the events, so the recording alone gives the same output.
+    // `events` recomputes the events, so the recording alone gives the same output.
     let copy = recording.join("../copy.crr");
     fs::copy(recording.join("recording.crr"), &copy).unwrap();
     assert_eq!(
-        passes(&run_on_recording(&copy, "replay", &["--until", &until])),
+        passes(&run_on_recording(&copy, "events", &["--until", &until])),
         shown
     );
 }

@@ -147,6 +147,6 @@ fn a_dense_seed_is_the_same_from_the_cached_start_of_a_plain_one() {
     let project = store("", &format!("{slow}; faults {{ dense }}"));
     project.run(&["--record"]).exits(PASSED);
     // A replay starts from power-on.
-    let replayed = project.invoke(&["replay", "out"]);
+    let replayed = project.invoke(&["events", "out"]);
     replayed.exits(PASSED).prints("matches the recorded run");
 }

@@ -142,7 +142,7 @@ fn a_disk_fault_counts_only_if_it_hits_a_request() {
 fn reports_go_through_links_and_to_standard_output() {
     let project = silent_cluster("");
     std::os::unix::fs::symlink("target.xml", project.path("link.xml")).unwrap();
-    let mut command = project.command(&["--json", "/dev/stdout", "--junit"]);
+    let mut command = project.command(&["--json-report", "/dev/stdout", "--junit"]);
     let stdout = std::fs::File::create(project.path("stdout")).unwrap();
     assert!(
         command

@@ -10,8 +10,8 @@ use chaosrun::explore::checkpoint::SearchCheckpoint;
 use serde_json::Value;
 
 use crate::runs::harness::{
-    HOST_ERROR, INCONCLUSIVE, INVALID_SCENARIO, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project,
-    RunResult, cluster, guest, with_properties,
+    HOST_ERROR, INCONCLUSIVE, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Project, RunResult,
+    cluster, guest, with_properties,
 };
 
 const USAGE: Option<i32> = Some(2);
@@ -52,7 +52,7 @@ fn a_goal_drives_a_published_value_further_than_an_unguided_search() {
     let climb = |goal: &str| {
         let explore = format!(r#"mode="inputs" checkpoint-every="20ms" {goal}"#);
         let project = puzzle("climb", "", &explore);
-        let result = project.run(&["--replay", "none"]);
+        let result = project.run(&["--check-determinism", "none"]);
         (result.report()["exploration"].clone(), result)
     };
     let (exploration, result) = climb(r#"rounds=200 highest="height""#);
@@ -110,7 +110,10 @@ pub fn race(project: &Project, property: &str) -> String {
     result.exits(PROPERTY_FAILED).has_verdict(property, "fail");
     let finding = "out/findings/001/scenario.kdl";
     let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
-    for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
+    for args in [
+        &again[..],
+        &["check-determinism", finding, "--restore", "-n", "2"],
+    ] {
         project.invoke(args).exits(PASSED);
     }
     fs::read_to_string(project.path(finding)).unwrap()
@@ -173,7 +176,7 @@ fn input_search_solves_a_maze_and_writes_a_reproducer() {
         "out/findings/001/scenario.kdl",
         "--out",
         "again",
-        "--replay",
+        "--check-determinism",
         "none",
     ]);
     again
@@ -265,8 +268,6 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 fn minimize_honors_out_but_never_overwrites_its_recording() {
     let project = lossy_store("400ms", r#"run duration="1s""#);
     project.run(&[]).exits(PROPERTY_FAILED);
-    let seeded = project.invoke(&["minimize", "out", "--seed", "2"]);
-    seeded.exits(USAGE).prints("chaosrun::minimize::seeds");
     for (out, used) in [("out", "out/minimal"), ("elsewhere", "elsewhere")] {
         project.invoke(&["minimize", "out", "--out", out]);
         assert!(
@@ -333,7 +334,7 @@ fn storms_and_ambushes_are_deterministic_across_restores() {
         let project = lossy_store("3s", &format!(
             r#"run duration="3500ms" stop-on-failure=#false {{ fork "30ms" faults=3 {manner}; }}"#
         ));
-        let verify = ["verify", "test.kdl", "--restore", "-n", "2"];
+        let verify = ["check-determinism", "test.kdl", "--restore", "-n", "2"];
         project.invoke(&verify).exits(PASSED);
         let events = String::from_utf8(project.run(&[]).file("events.jsonl")).unwrap();
         project.invoke(&["reproduce", "out", "--boot", "fresh"]).exits(PASSED);
@@ -471,12 +472,7 @@ fn invalid_searches_and_resumptions_are_refused_with_their_code() {
         USAGE,
         "large_seed",
     );
-    let seeds = ["explore", "test.kdl", "--seeds", "1..3"];
-    says(&seeds, USAGE, "chaosrun::explore::seeds");
     project.run(&[]).exits(PASSED);
-    says(&["resume", "out", "--seed", "2"], USAGE, "resume::begun");
-    let none = ["resume", "out", "-E", "scenario(none)"];
-    says(&none, NOTHING_SELECTED, "nothing is selected");
     let path = project.path("out/checkpoint.json");
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replace("\"seed\":1", "\"seed\":2")).unwrap();

@@ -152,7 +152,13 @@ fn a_search_is_inconclusive_if_some_branches_were_rate_limited() {
         1,
         "the scenario's own run should have no error"
     );
-    let again = ["out/unjudged.kdl", "--replay", "none", "--out", "again"];
+    let again = [
+        "out/unjudged.kdl",
+        "--check-determinism",
+        "none",
+        "--out",
+        "again",
+    ];
     project
         .invoke(&again)
         .exits(INCONCLUSIVE)

@@ -126,10 +126,14 @@ impl Project {
     }
 
     /// Returns `chaosrun run test.kdl` with `options`, which default to
-    /// `--jobs 1 --replay none --out out`.
+    /// `--jobs 1 --check-determinism none --out out`.
     pub fn command(&self, options: &[&str]) -> Command {
         let mut command = self.chaosrun(&["run", "test.kdl"]);
-        for (name, value) in [("--jobs", "1"), ("--replay", "none"), ("--out", "out")] {
+        for (name, value) in [
+            ("--jobs", "1"),
+            ("--check-determinism", "none"),
+            ("--out", "out"),
+        ] {
             if !options.contains(&name) {
                 command.args([name, value]);
             }

@@ -47,7 +47,7 @@ fn a_run_depends_on_the_seed_but_not_on_threads_directory_environment_or_load() 
     assert!(facts(&project.run(&["--jobs", "2"])) == reference);
 
     // More threads than nodes, with the determinism check running concurrently.
-    let replayed = project.run(&["--jobs", "8", "--replay", "first"]);
+    let replayed = project.run(&["--jobs", "8", "--check-determinism", "first"]);
     replayed.has_verdict("replay-is-identical", "pass");
     assert!(facts(&replayed) == reference);
 

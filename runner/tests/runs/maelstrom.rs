@@ -65,7 +65,7 @@ fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> RunResult {
     {rest}
 }}"###
     ));
-    project.run(&["--seed", "1", "--replay", "none"])
+    project.run(&["--seed", "1", "--check-determinism", "none"])
 }
 
 #[test]

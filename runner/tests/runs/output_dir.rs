@@ -76,7 +76,7 @@ fn a_scenario_named_dot_dot_stays_in_the_output_directory() {
     let project = Project::new(&cluster("calm", "", SHORT).replace("\"test\"", "\"..\""));
     put(&project, "files/a.txt");
     project
-        .invoke(&["test.kdl", "--replay", "none"])
+        .invoke(&["test.kdl", "--check-determinism", "none"])
         .exits(PASSED);
     assert_eq!(
         entries(&project.path("."), ""),
@@ -112,13 +112,13 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
     let first = project.path("out/findings/001");
     let found = finding(first.clone());
 
-    // Findings survive plain runs, including the one that `replay` makes of a scenario.
+    // Findings survive plain runs, including the one that `events` makes of a scenario.
     project.run(&["--seeds", "1..1"]);
     fs::create_dir(project.path("chaosrun-out")).unwrap();
     let default = "chaosrun-out/forgetful";
     fs::rename(project.path("out"), project.path(default)).unwrap();
     project
-        .invoke(&["replay", "test.kdl", "--until", "1ms"])
+        .invoke(&["events", "test.kdl", "--until", "1ms"])
         .exits(PASSED);
     fs::rename(project.path(default), project.path("out")).unwrap();
     assert_eq!(finding(first.clone()), found);
@@ -153,7 +153,7 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
         "out/earlier-1/001/scenario.kdl",
         "--out",
         "again",
-        "--replay=none",
+        "--check-determinism=none",
     ];
     project.invoke(&moved).exits(PROPERTY_FAILED);
 
@@ -172,7 +172,7 @@ fn seeds_that_never_run_leave_no_directory() {
         .run(&["--seeds", "1..500", "--fail-fast"])
         .exits(PROPERTY_FAILED);
     assert_eq!(entries(&project.path("out"), "seed-"), ["seed-1"]);
-    let verified = project.invoke(&["verify", "test.kdl", "-n", "2", "-j1"]);
+    let verified = project.invoke(&["check-determinism", "test.kdl", "-n", "2", "-j1"]);
     verified.exits(PASSED).prints("run 2");
 }
 

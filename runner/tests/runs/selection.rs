@@ -85,9 +85,16 @@ fn replay_chooses_which_runs_are_run_twice() {
         ("first", [true, false]),
         ("all", [true, true]),
     ] {
-        let result = project.run(&["--seeds", "1..2", "--jobs", "2", "--replay", which]);
+        let result = project.run(&[
+            "--seeds",
+            "1..2",
+            "--jobs",
+            "2",
+            "--check-determinism",
+            which,
+        ]);
         result.exits(PASSED);
-        assert_eq!(replays(&result), expected, "--replay {which}");
+        assert_eq!(replays(&result), expected, "--check-determinism {which}");
     }
 }
 
@@ -159,7 +166,7 @@ fn partitions_are_disjoint_and_cover_all_variants() {
         let options = [
             "--out",
             &out,
-            "--json",
+            "--json-report",
             &format!("{out}.json"),
             "--partition",
             part,
@@ -219,7 +226,15 @@ fn each_scenario_of_a_directory_gets_its_own_output_directory() {
     ] {
         std::fs::write(all.join(name), text).expect("write the file");
     }
-    let result = project.invoke(&["all", "--jobs", "1", "--replay", "none", "--out", "out"]);
+    let result = project.invoke(&[
+        "all",
+        "--jobs",
+        "1",
+        "--check-determinism",
+        "none",
+        "--out",
+        "out",
+    ]);
     result.exits(PASSED);
     let dirs: BTreeSet<String> = std::fs::read_dir(project.path("out"))
         .expect("the path exists")
@@ -239,7 +254,7 @@ fn each_scenario_of_a_directory_gets_its_own_output_directory() {
 fn verify_honors_filters() {
     let project = variants();
     let verify = |only: &str| {
-        let args = ["verify", "test.kdl", "-n", "2", "-E", only];
+        let args = ["check-determinism", "test.kdl", "-n", "2", "-E", only];
         let output = chaosrun(&project.path(""), &args);
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.code(), stdout.matches(" run 2: ").count())

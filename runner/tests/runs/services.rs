@@ -285,7 +285,7 @@ fn a_large_directory_takes_no_memory() {
     );
     fs::create_dir(project.path("data")).unwrap();
     fs::write(project.path("data/large"), vec![b'x'; BYTES]).unwrap();
-    project.run(&["--replay", "none"]).exits(PASSED);
+    project.run(&["--check-determinism", "none"]).exits(PASSED);
     let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains("added to it167772160"), "{console}");
 }
@@ -320,7 +320,7 @@ int main(int n, char **words) {
     assert!(compiled.success());
     let program = fs::File::options().write(true).open(project.path("large"));
     program.unwrap().set_len(128 << 20).unwrap();
-    project.run(&["--replay", "none"]).exits(PASSED);
+    project.run(&["--check-determinism", "none"]).exits(PASSED);
 }
 
 /// Returns a project whose node runs `units` under systemd. It also installs `tell.service`, which
@@ -572,7 +572,7 @@ fn a_node_that_never_idles_gets_a_hint_about_speed() {
             &format!(r#"command "sh" "-c" "chaosrun-guest ready; {command}""#),
             r#"run duration="5s""#,
         );
-        project.run(&["--seed", "1", "--replay", "none"])
+        project.run(&["--seed", "1", "--check-determinism", "none"])
     };
     let hint = "a was almost never idle";
     let busy = run("while :; do :; done");
@@ -610,7 +610,7 @@ fn a_service_that_daemonizes_gets_a_hint() {
         r#"command "sh" "-c" "sleep 100 &"; ready port=80"#,
         r#"ready within="3s"; run duration="100ms""#,
     );
-    let result = project.run(&["--seed", "1", "--replay", "none"]);
+    let result = project.run(&["--seed", "1", "--check-determinism", "none"]);
     result
         .exits(PROPERTY_FAILED)
         .prints("app on a ended with exit code 0 and left background processes: run it");
@@ -621,13 +621,13 @@ fn a_service_that_daemonizes_gets_a_hint() {
 fn a_program_that_just_exits_is_not_ready_unless_the_scenario_says_so() {
     let command = r#"command "sh" "-c" "echo hello""#;
     let project = app(command, r#"run duration="100ms""#);
-    let result = project.run(&["--seed", "1", "--replay", "none"]);
+    let result = project.run(&["--seed", "1", "--check-determinism", "none"]);
     result
         .exits(PROPERTY_FAILED)
         .prints("if app is meant to exit, use `ready after=\"0s\"`");
     let project = app(command, r#"ready after="0s"; run duration="100ms""#);
     project
-        .run(&["--seed", "1", "--replay", "none"])
+        .run(&["--seed", "1", "--check-determinism", "none"])
         .exits(PASSED);
 }
 
@@ -647,7 +647,7 @@ fn files_of_images_can_be_put_into_zip_archives() {
 }}"#
         ));
         project
-            .run(&["--seed", "1", "--replay", "none"])
+            .run(&["--seed", "1", "--check-determinism", "none"])
             .exits(PASSED);
     }
 }
@@ -667,6 +667,6 @@ fn python_finds_its_modules_compiled() {
 }"#,
     );
     project
-        .run(&["--seed", "1", "--replay", "none"])
+        .run(&["--seed", "1", "--check-determinism", "none"])
         .exits(PASSED);
 }

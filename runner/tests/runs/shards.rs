@@ -51,7 +51,11 @@ fn merged_sweeps_and_searches_equal_those_of_one_machine() {
             "run test.kdl --seeds 3..7 --record",
             PASSED,
         ),
-        (coin(), "run test.kdl --seeds 1..6 --replay all", PASSED),
+        (
+            coin(),
+            "run test.kdl --seeds 1..6 --check-determinism all",
+            PASSED,
+        ),
         (store("early", islands), "explore test.kdl", PROPERTY_FAILED),
         (
             maze("islands=3 epoch-instructions=1 plateau=2 exchange=#false"),

@@ -229,16 +229,21 @@ fn a_second_signal_exits_immediately() {
         crate::runs::elf::executable(&code),
     )
     .expect("write the file");
-    let result = while_it_runs(&project, &["--replay", "none"], " started", |child| {
-        wait_for_cpu_time(child, Duration::from_millis(500));
-        signal(child, "INT");
-        let output_so_far =
-            || std::fs::read_to_string(project.path("stderr.txt")).unwrap_or_default();
-        assert!(within(TIMEOUT_SECS, || output_so_far().contains("interrupted")));
-        // A second signal that follows immediately would count as a duplicate.
-        sleep(Duration::from_secs(2));
-        signal(child, "INT");
-    });
+    let result = while_it_runs(
+        &project,
+        &["--check-determinism", "none"],
+        " started",
+        |child| {
+            wait_for_cpu_time(child, Duration::from_millis(500));
+            signal(child, "INT");
+            let output_so_far =
+                || std::fs::read_to_string(project.path("stderr.txt")).unwrap_or_default();
+            assert!(within(TIMEOUT_SECS, || output_so_far().contains("interrupted")));
+            // A second signal that follows immediately would count as a duplicate.
+            sleep(Duration::from_secs(2));
+            signal(child, "INT");
+        },
+    );
     result.exits(INCONCLUSIVE).prints("interrupted again");
     assert!(result.document.is_null());
 }

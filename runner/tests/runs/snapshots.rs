@@ -110,7 +110,7 @@ fn invalid_snapshots_are_refused_with_the_reason() {
         fs::write(project.path("bad.crs"), bytes).unwrap();
         for args in [
             &["snapshot", "info", "bad.crs"][..],
-            &["run", "--from", "bad.crs"],
+            &["run", "--snapshot", "bad.crs"],
         ] {
             let text = assert_exit(&dir, args, USAGE);
             assert!(
@@ -160,7 +160,7 @@ fn another_build_restores_a_snapshot_by_replay_even_if_the_project_changed() {
     let more_memory = (":67108864", ":134217728");
     let other = of_another_build(&good, &[more_memory]);
     fs::write(project.path("other.crs"), other).unwrap();
-    let text = assert_exit(&dir, &["run", "--from", "other.crs"], NONDETERMINISM);
+    let text = assert_exit(&dir, &["run", "--snapshot", "other.crs"], NONDETERMINISM);
     assert!(text.contains("diverges from the recording"), "{text}");
     // If the machine model is unreleased, it may have changed between builds, so this is not
     // nondeterminism.
@@ -170,13 +170,13 @@ fn another_build_restores_a_snapshot_by_replay_even_if_the_project_changed() {
         true => NONDETERMINISM,
         false => HOST_ERROR,
     };
-    assert_exit(&dir, &["run", "--from", "other.crs"], expected);
+    assert_exit(&dir, &["run", "--snapshot", "other.crs"], expected);
 }
 
 fn from(dir: &Path, snapshot: &str) -> Command {
     let mut command = program::command();
     command.current_dir(dir);
-    command.args(["run", "--from", snapshot, "--out", "out"]);
+    command.args(["run", "--snapshot", snapshot, "--out", "out"]);
     command
 }
 
@@ -247,7 +247,11 @@ fn a_snapshot_survives_a_failed_or_killed_overwrite() {
         }
         child.kill().unwrap();
         child.wait().unwrap();
-        assert_exit(&dir, &["run", "--from", "a.crs", "--out", "out"], Some(0));
+        assert_exit(
+            &dir,
+            &["run", "--snapshot", "a.crs", "--out", "out"],
+            Some(0),
+        );
         fs::remove_dir_all(project.path("out")).unwrap();
         for entry in fs::read_dir(&dir).unwrap().flatten() {
             if entry

@@ -140,7 +140,7 @@ fn in_ci(project: &Path) {
         ("BUILDKITE_PARALLEL_JOB", "0"),
         ("BUILDKITE_PARALLEL_JOB_COUNT", "2"),
         ("SCENARIOS", "regressions"),
-        ("ARGUMENTS", "--replay none"),
+        ("ARGUMENTS", "--check-determinism none"),
         ("GITHUB_RUN_NUMBER", "2"),
     ];
     for line in commands {

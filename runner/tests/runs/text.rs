@@ -100,7 +100,7 @@ fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
         &["info", finding, "--events"],
         &["info", finding, "--scenario"],
         &["reproduce", finding, "-j1"],
-        &["replay", finding, "-j1"],
+        &["events", finding, "-j1"],
         &["triage", finding, "-j1"],
     ] {
         run_inert(&project, args).exits(PASSED);

@@ -73,7 +73,7 @@ fn a_recording_without_programs_starts_neither_cargo_nor_rustc_in_its_crate() {
         command.env("PATH", format!("{}:{path}", project.path("bin").display()));
         project.execute(command.env("CHAOSRUN_ALLOW_BUILD", allow))
     };
-    for subcommand in ["reproduce", "triage", "debug", "replay"] {
+    for subcommand in ["reproduce", "triage", "debug", "events"] {
         run(subcommand, "")
             .exits(HOST_ERROR)
             .prints("CHAOSRUN_ALLOW_BUILD");

@@ -193,7 +193,7 @@ fn sweeps_plain_searches_minimizing_and_verifying_are_jobs_too() {
     invoke(&project, "test.kdl --out found").exits(PROPERTY_FAILED);
     let expected = OutputFiles::take(&invoke(&project, "minimize found/findings/001 --out out"));
     expected.assert_same(&server.coordinate(&project, "minimize found/findings/001"));
-    let verify = "verify test.kdl --runs 3 --restore";
+    let verify = "check-determinism test.kdl --runs 3 --restore";
     let remote = invoke(&project, &format!("{verify} --on {}", server.url));
     assert_eq!(remote.exits(PASSED).stdout, invoke(&project, verify).stdout);
 }
@@ -350,7 +350,7 @@ fn each_problem_with_the_server_gives_one_message() {
     for command in [
         "test.kdl --on",
         "test.kdl --seeds 1..50 --on",
-        "verify test.kdl --on",
+        "check-determinism test.kdl --on",
     ] {
         fails(command, &small.url, "store_full");
     }

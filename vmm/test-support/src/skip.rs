@@ -11,7 +11,7 @@ pub enum HostFeature {
     Landlock,
     /// No KVM, or one that cannot run Linux.
     LimitedKvm,
-    /// The privileges and tracepoints that `chaosrun trace` needs.
+    /// The privileges and tracepoints that `chaosrun kvm-trace` needs.
     Tracing,
     /// The compilers and tools with which golden results were recorded.
     Toolchain,

@@ -131,7 +131,7 @@ pub fn replace_file(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> io::Result<()> {
-    // Write directly to a pipe or device, as in `--json /dev/stdout`, instead of replacing it.
+    // Write directly to a pipe or device, as in `--json-report /dev/stdout`, instead of replacing it.
     // A redirected descriptor is a link to a regular file.
     let is_descriptor =
         path.is_symlink() && (path.starts_with("/dev") || path.starts_with("/proc"));

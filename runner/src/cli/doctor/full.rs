@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::boot::class_of_artifact;
 use crate::campaign::{CampaignError, CampaignOptions};
+use crate::cli::common::SandboxArgs;
 use crate::cli::progress::say;
 use crate::cli::{Exit, Failure, OrExit, VERSION, campaign};
 use crate::doctor::boots::{BootCheck, BootCheckResult, check_boots};
@@ -30,7 +31,7 @@ pub(super) struct FullDiagnosis {
 
 impl FullDiagnosis {
     pub fn run(program: &Path, kernel: &str) -> Result<Self, Failure> {
-        let kernel = campaign::create(CampaignOptions::default())
+        let kernel = campaign::create(CampaignOptions::default(), SandboxArgs::default())
             .store()?
             .kernel(kernel);
         let kernel =

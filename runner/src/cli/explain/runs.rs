@@ -103,17 +103,16 @@ codes! {
     "explore::out_of_memory", "the search ran out of memory",
         "chaosrun stopped the search before the host's memory was exhausted.",
         "Free some memory or use fewer `--jobs`, then run `chaosrun resume DIR`.";
-    "explore::seeds", "`--seeds` does not apply to a search",
+    "explore::seeds", "a range of seeds does not apply to a search",
         "A search starts from one seed and chooses all others itself.",
-        "Vary the search with `--seed` or `--search-seed`. For plain seeds, use `chaosrun FILE \
-         --seeds 1..20`.";
+        "Set `RunOptions::seeds` to one seed. For plain seeds, use `Campaign::run`.";
     "explore::unjudged", "some branches were not fully checked",
         "Evidence was dropped or a fault could not be undone in some branches, so the search cannot \
          pass.",
         "Run the scenario file that the message names; it reproduces the first such branch.";
     "resume::begun", "a resumed search keeps its seed and directory",
-        "`--seed` and `--out` cannot be changed after a search has started.",
-        "Omit them. To continue elsewhere, copy the directory and resume the copy.";
+        "`RunOptions::seeds` and `out` cannot be changed after a search has started.",
+        "Leave them unset. To continue elsewhere, copy the directory and resume the copy.";
     "resume::other_scenario", "the scenario differs from the one that was searched",
         "The search has no matching `start.snap`, so it needs the original scenario, programs and \
          kernel.",
@@ -132,8 +131,8 @@ codes! {
         "Minimizing needs the scenario's text, which a recording from `whatif` may lack.",
         "Minimize the recording from which this one was derived.";
     "minimize::seeds", "a recording is minimized with its own seed",
-        "`--seed` and `--seeds` do not apply to `minimize`.",
-        "Omit them. To minimize another seed's failure, use that run's recording.";
+        "`RunOptions::seeds` does not apply to `Campaign::minimize`.",
+        "Leave it unset. To minimize another seed's failure, use that run's recording.";
     "verify::failed", "a verification run could not be completed",
         "The cluster could not be created, or the engine failed.",
         "Fix the cause in the message, and check that `chaosrun FILE` works.";

@@ -91,13 +91,6 @@ pub(super) const MAIN: &str = "Options";
 /// A heading, and the long names of its options in order, separated by spaces.
 type Section = (&'static str, &'static str);
 
-/// How one command lists its options.
-pub(super) struct OptionLayout {
-    pub sections: &'static [Section],
-    /// The options that the command's parser takes but that have no use there, separated by spaces.
-    pub hidden: &'static str,
-}
-
 const SUITE: Section = ("Your own tests", "load check");
 const SELECTION: Section = ("Scenario selection", "filterset partition");
 const REPORTS: Section = (
@@ -131,46 +124,21 @@ pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
         "The directory of a finding or a run, or a recording",
     ),
     (
-        "explore",
-        "seed",
-        "SEED",
-        "The seed of the run that the search starts from",
-    ),
-    (
-        "crash-test",
-        "seed",
-        "SEED",
-        "The first seed of the programs' random choices and an adapter's load [default: 1]",
-    ),
-    (
-        "crash-test",
-        "out",
-        "DIR",
-        "The output directory [default: chaosrun-out/crash-test]",
-    ),
-    (
         "boot",
         "seed",
         "N",
         "The seed of all random choices [default: 0]",
     ),
-    (
-        "minimize",
-        "out",
-        "DIR",
-        "The output directory [default: `minimal` next to the recording]",
-    ),
 ];
 
-/// The layout of a command, such as `run` or `snapshot take`.
-pub(super) fn options_of(path: &str) -> OptionLayout {
-    let found = LAYOUTS.iter().find(|(name, ..)| *name == path);
-    let (_, sections, hidden) = found.unwrap_or(&("", &[], "no-build"));
-    OptionLayout { sections, hidden }
+/// The sections of a command, such as `run` or `snapshot take`.
+pub(super) fn sections_of(path: &str) -> &'static [Section] {
+    let found = LAYOUTS.iter().find(|(name, _)| *name == path);
+    found.map_or(&[], |(_, sections)| sections)
 }
 
-/// Each command's sections and hidden options. A command without an entry has no options of its own.
-const LAYOUTS: &[(&str, &[Section], &str)] = &[
+/// Each command's sections. A command without an entry has no options.
+const LAYOUTS: &[(&str, &[Section])] = &[
     (
         "run",
         &[
@@ -185,10 +153,10 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs check-determinism boot engine interpret allow-nondeterminism no-build no-sandbox",
+                "jobs check-determinism boot engine interpret allow-nondeterminism patience no-build \
+                 no-sandbox",
             ),
         ],
-        "",
     ),
     (
         "crash-test",
@@ -201,7 +169,6 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             SEARCH_EXECUTION,
         ],
-        "seeds fail-fast filterset partition allow-nondeterminism",
     ),
     (
         "explore",
@@ -221,7 +188,6 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             SEARCH_EXECUTION,
         ],
-        "seeds allow-nondeterminism",
     ),
     (
         "resume",
@@ -234,7 +200,6 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             SEARCH_EXECUTION,
         ],
-        "seed seeds out filterset partition fail-fast allow-nondeterminism",
     ),
     (
         "minimize",
@@ -244,10 +209,9 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs boot interpret allow-nondeterminism no-build no-sandbox",
+                "jobs boot interpret allow-nondeterminism patience no-build no-sandbox",
             ),
         ],
-        "seed seeds filterset partition fail-fast check-determinism record dashboard findings",
     ),
     (
         "check-determinism",
@@ -262,9 +226,11 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 "until for hash-every memory vcpus cmdline interleave avx2 machine-model engine pin",
             ),
             ("Workers", "on lease creds tls-ca tls-cert tls-key"),
-            ("Execution", "interpret allow-nondeterminism no-sandbox"),
+            (
+                "Execution",
+                "interpret allow-nondeterminism patience no-sandbox",
+            ),
         ],
-        "audit",
     ),
     (
         "worker",
@@ -272,18 +238,9 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             MAIN,
             "jobs name exit-when-idle creds tls-ca tls-cert tls-key no-sandbox",
         )],
-        "no-build",
     ),
-    (
-        "merge",
-        &[(MAIN, "out findings jobs no-sandbox"), REPORTS],
-        "no-build",
-    ),
-    (
-        "findings",
-        &[(MAIN, "suppress reason unsuppress json")],
-        "no-build",
-    ),
+    ("merge", &[(MAIN, "out findings jobs no-sandbox"), REPORTS]),
+    ("findings", &[(MAIN, "suppress reason unsuppress json")]),
     (
         "boot",
         &[
@@ -291,57 +248,42 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             MACHINE,
             (
                 "Execution",
-                "engine boot pin interpret allow-nondeterminism no-sandbox",
+                "engine boot pin interpret allow-nondeterminism patience no-sandbox",
             ),
         ],
-        "no-build",
     ),
     (
         "check",
         &[(MAIN, "deny-warnings no-build message-format color")],
-        "",
     ),
-    (
-        "plan",
-        &[(MAIN, "json hash no-build message-format color")],
-        "",
-    ),
-    ("fmt", &[(MAIN, "check message-format color")], "no-build"),
-    ("import", &[(MAIN, "no-build message-format color")], ""),
-    (
-        "lock",
-        &[(MAIN, "update no-build message-format color")],
-        "",
-    ),
+    ("plan", &[(MAIN, "json hash no-build message-format color")]),
+    ("fmt", &[(MAIN, "check message-format color")]),
+    ("import", &[(MAIN, "no-build message-format color")]),
+    ("lock", &[(MAIN, "update no-build message-format color")]),
     (
         "list",
         &[(MAIN, "filterset partition message-format no-build")],
-        "",
     ),
-    ("dashboard", &[(MAIN, "listen")], "no-build"),
+    ("dashboard", &[(MAIN, "listen")]),
     (
         "check-fix",
         &[(MAIN, "scenario"), REPORTS, REPLAY_EXECUTION],
-        "",
     ),
-    ("reproduce", &[(MAIN, "json"), REPLAY_EXECUTION], ""),
+    ("reproduce", &[(MAIN, "json"), REPLAY_EXECUTION]),
     (
         "events",
         &[
             (MAIN, "from until node grep all json color"),
             REPLAY_EXECUTION,
         ],
-        "",
     ),
     (
         "triage",
         &[(MAIN, "format property sources json"), REPLAY_EXECUTION],
-        "",
     ),
     (
         "causes",
         &[(MAIN, "property runs search-seed json"), REPLAY_EXECUTION],
-        "",
     ),
     (
         "whatif",
@@ -352,46 +294,36 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             ),
             REPLAY_EXECUTION,
         ],
-        "",
     ),
     (
         "debug",
         &[(MAIN, "command gdb node json color"), REPLAY_EXECUTION],
-        "",
     ),
-    ("shell", &[(MAIN, "at json"), REPLAY_EXECUTION], ""),
-    ("files", &[(MAIN, "at out json"), REPLAY_EXECUTION], ""),
+    ("shell", &[(MAIN, "at json"), REPLAY_EXECUTION]),
+    ("files", &[(MAIN, "at out json"), REPLAY_EXECUTION]),
     (
         "coverage",
         &[(MAIN, "lcov runs include json"), REPLAY_EXECUTION],
-        "",
     ),
     (
         "profile",
         &[(MAIN, "from until folded json"), REPLAY_EXECUTION],
-        "",
     ),
-    ("info", &[(MAIN, "scenario events json")], "no-build"),
-    ("pack", &[(MAIN, "out"), REPLAY_EXECUTION], ""),
+    ("info", &[(MAIN, "scenario events json")]),
+    ("pack", &[(MAIN, "out"), REPLAY_EXECUTION]),
     (
         "snapshot take",
         &[(MAIN, "at out seed"), SELECTION, REPLAY_EXECUTION],
-        "",
     ),
-    ("snapshot info", &[(MAIN, "json")], "no-build"),
-    ("artifact list", &[(MAIN, "json")], "no-build"),
-    (
-        "dlog diff",
-        &[(MAIN, "ignore-payloads ignore-times")],
-        "no-build",
-    ),
+    ("snapshot info", &[(MAIN, "json")]),
+    ("artifact list", &[(MAIN, "json")]),
+    ("dlog diff", &[(MAIN, "ignore-payloads ignore-times")]),
     (
         "kvm-trace live",
         &[
             (MAIN, "out pid duration buffer"),
             ("Filters", "events exclude no-children"),
         ],
-        "no-build",
     ),
     (
         "kvm-trace diff",
@@ -399,26 +331,16 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             (MAIN, "trace-a trace-b ignore-payloads context"),
             TRACE_FILTERS,
         ],
-        "no-build",
     ),
-    (
-        "kvm-trace stats",
-        &[(MAIN, "json"), TRACE_FILTERS],
-        "no-build",
-    ),
-    ("kvm-trace dump", &[TRACE_FILTERS], "no-build"),
-    (
-        "kvm-trace export",
-        &[(MAIN, "out"), TRACE_FILTERS],
-        "no-build",
-    ),
+    ("kvm-trace stats", &[(MAIN, "json"), TRACE_FILTERS]),
+    ("kvm-trace dump", &[TRACE_FILTERS]),
+    ("kvm-trace export", &[(MAIN, "out"), TRACE_FILTERS]),
     (
         "history check",
         &[(MAIN, "model level total allow allow-vacuous name json")],
-        "no-build",
     ),
-    ("new", &[(MAIN, "language")], "no-build"),
-    ("doctor", &[(MAIN, "full kernel json")], "no-build"),
-    ("schema", &[(MAIN, "write")], "no-build"),
-    ("sdk", &[(MAIN, "adapter")], "no-build"),
+    ("new", &[(MAIN, "language")]),
+    ("doctor", &[(MAIN, "full kernel json probe no-sandbox")]),
+    ("schema", &[(MAIN, "write")]),
+    ("sdk", &[(MAIN, "adapter")]),
 ];

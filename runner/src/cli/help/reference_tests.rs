@@ -48,14 +48,14 @@ fn row(arg: &Arg) -> String {
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     command
         .get_arguments()
-        .filter(|arg| !arg.is_hide_set() && !matches!(arg.get_long(), Some("help" | "verbose")))
+        .filter(|arg| !matches!(arg.get_long(), Some("help" | "verbose")))
 }
 
 fn page() -> String {
     let mut root = command().disable_help_subcommand(true);
     root.build();
     let mut commands = subcommands(&root, "");
-    commands.retain(|(_, command)| !command.is_hide_set() && !command.has_subcommands());
+    commands.retain(|(_, command)| !command.has_subcommands());
     let mut shared = BTreeMap::<String, usize>::new();
     for arg in commands
         .iter()

@@ -1,6 +1,4 @@
-//! Tests that the help tables cover the whole command line, and that hidden options still parse.
-
-use std::collections::BTreeSet;
+//! Tests that the help tables cover the whole command line, and that nothing else is accepted.
 
 use super::*;
 
@@ -69,15 +67,11 @@ fn the_examples_parse() {
 }
 
 #[test]
-fn every_option_is_either_in_a_section_or_hidden() {
+fn every_option_is_in_exactly_one_section() {
     for (path, inner) in subcommands(&Cli::command(), "") {
-        let visible = inner.get_arguments().filter(|arg| !arg.is_hide_set());
-        let mut defined: Vec<&str> = visible.filter_map(Arg::get_long).collect();
-        defined.push("no-build");
-        let OptionLayout { sections, hidden } = layout::options_of(&path);
-        let names = sections.iter().map(|(_, names)| *names).chain([hidden]);
-        let mut placed: Vec<&str> = names.flat_map(str::split_whitespace).collect();
-        placed.retain(|name| *name != "no-sandbox");
+        let mut defined: Vec<&str> = inner.get_arguments().filter_map(Arg::get_long).collect();
+        let sections = layout::sections_of(&path).iter();
+        let mut placed: Vec<&str> = sections.flat_map(|s| s.1.split_whitespace()).collect();
         defined.sort_unstable();
         placed.sort_unstable();
         assert_eq!(placed, defined, "`chaosrun {path}` in help/layout.rs");
@@ -85,9 +79,29 @@ fn every_option_is_either_in_a_section_or_hidden() {
 }
 
 #[test]
+fn no_command_or_option_is_hidden_or_has_an_alias() {
+    let mut root = command();
+    root.build();
+    let mut commands = subcommands(&root, "");
+    commands.push((String::new(), root));
+    for (path, command) in commands {
+        assert!(!command.is_hide_set(), "{path}");
+        assert_eq!(command.get_all_aliases().next(), None, "{path}");
+        for arg in command.get_arguments() {
+            assert!(
+                !arg.is_hide_set() && !arg.is_hide_long_help_set(),
+                "{path} {arg}"
+            );
+            assert_eq!(arg.get_all_aliases(), None, "{path} {arg}");
+            assert_eq!(arg.get_all_short_aliases(), None, "{path} {arg}");
+        }
+    }
+}
+
+#[test]
 fn help_lists_the_options_of_the_sections_in_order() {
     for (path, _) in subcommands(&Cli::command(), "") {
-        let sections = layout::options_of(&path).sections.iter();
+        let sections = layout::sections_of(&path).iter();
         let expected: Vec<&str> = sections.flat_map(|s| s.1.split_whitespace()).collect();
         let mut shown = listed(&path, "--help");
         shown.retain(|name| !["verbose", "help"].contains(&name.as_str()));
@@ -103,35 +117,6 @@ fn reworded_arguments_exist() {
             .collect::<Vec<_>>()
             .join(" ");
         assert!(shown.contains(help), "{shown}");
-    }
-}
-
-#[test]
-fn options_without_effect_are_accepted_but_not_listed() {
-    for (path, arguments) in [
-        ("new", "demo --no-build"),
-        ("dlog dump", "log --no-build"),
-        ("explore", "a.kdl --allow-nondeterminism"),
-        (
-            "resume",
-            "out --fail-fast --partition=hash:1/1 --filterset=all()",
-        ),
-        (
-            "minimize",
-            "out --dashboard --record --check-determinism=all --filterset=all()",
-        ),
-    ] {
-        let line = format!("chaosrun {path} {arguments}");
-        let parsed = super::super::parse(line.split(' ').map(Into::into).collect());
-        assert!(parsed.is_ok(), "{line}");
-        let shown: BTreeSet<String> = listed(path, "--help").into_iter().collect();
-        for option in arguments
-            .split(' ')
-            .filter_map(|word| word.strip_prefix("--"))
-        {
-            let name = option.split('=').next().unwrap();
-            assert!(!shown.contains(name), "`chaosrun {path}` lists --{name}");
-        }
     }
 }
 

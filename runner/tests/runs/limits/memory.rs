@@ -27,7 +27,14 @@ fn build_guest() {
 }
 
 fn run(project: &Project, limit: &str, options: &[&str]) -> RunResult {
-    let args = ["run", "test.kdl", "--replay", "none", "--out", "out"];
+    let args = [
+        "run",
+        "test.kdl",
+        "--check-determinism",
+        "none",
+        "--out",
+        "out",
+    ];
     capped(project, limit, &[&args, options].concat())
 }
 
@@ -37,8 +44,8 @@ fn every_subcommand_that_starts_a_scenario_refuses_one_that_cannot_fit() {
     let commands: [&[&str]; 5] = [
         &["run", "test.kdl"],
         &["explore", "test.kdl"],
-        &["verify", "test.kdl"],
-        &["replay", "test.kdl"],
+        &["check-determinism", "test.kdl"],
+        &["events", "test.kdl"],
         &["snapshot", "take", "test.kdl", "--at", "1s", "-o", "x.snap"],
     ];
     for args in commands {

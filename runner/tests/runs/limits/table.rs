@@ -278,7 +278,7 @@ const REFUSALS: &[Refusal] = &[
         with_sparse_file(project, bytes, &["reproduce", "large"])
     }),
     beyond("size of a snapshot", "larger than", |project, bytes| {
-        with_sparse_file(project, bytes, &["run", "--from", "large"])
+        with_sparse_file(project, bytes, &["run", "--snapshot", "large"])
     }),
 ];
 
