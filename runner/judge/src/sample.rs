@@ -38,7 +38,6 @@ fn run(scenario: &str) -> RunInfo {
         seed: "7".to_owned(),
         engine: "exact".to_owned(),
         artifacts: [("kernel debian".to_owned(), hash("kernel"))].into(),
-        legacy_artifacts: [("kernel debian".to_owned(), hash("kernel"))].into(),
         timelines: 1,
         virtual_time_ns: 30 * SECOND,
         instructions: 12_345_678_901,

@@ -115,7 +115,6 @@ fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunIn
         caveats: caveats(plan, outcome),
         sandbox: sandbox_restrictions(),
         artifacts: artifacts(plan),
-        legacy_artifacts: artifacts(plan),
         timelines: 1,
         virtual_time_ns: outcome.end_ns,
         ready_ns: outcome.ready_ns,

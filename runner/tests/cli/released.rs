@@ -118,9 +118,18 @@ fn missing_fields(old: &Value, new: &Value, path: &str) -> Vec<String> {
 fn reports_are_read_and_new_ones_have_all_their_fields() {
     for release in releases() {
         let dir = project(release);
-        let old = dir.json("report.json");
+        let mut old = dir.json("report.json");
         let document: ReportDocument = serde_json::from_value(old.clone()).expect(release);
         let again = serde_json::to_value(document).unwrap();
+        let run = old["reports"][0]["run"].as_object_mut().unwrap();
+        if let Some(artifacts) = run.remove("artefacts") {
+            run.insert("artifacts".to_owned(), artifacts);
+        }
+        assert_ne!(run["artifacts"], serde_json::json!({}), "{release}");
+        assert_eq!(
+            again["reports"][0]["run"]["artifacts"], run["artifacts"],
+            "{release}"
+        );
         assert_eq!(missing_fields(&old, &again, release), [""; 0]);
 
         dir.edit("scenario.kdl", "ready ", "model 1; ready ");

@@ -140,6 +140,7 @@ pub struct RunReport {
     /// Property counts by verdict.
     pub totals: VerdictTotals,
     /// The run's inputs and totals.
+    #[serde(deserialize_with = "read_run_info")]
     pub run: RunInfo,
     /// The checked properties: the scenario's first, then the built-in ones.
     pub properties: Vec<PropertyResult>,
@@ -356,9 +357,6 @@ pub struct RunInfo {
     /// The BLAKE3 hashes of the kernels, guests and disks, by name.
     #[serde(default)]
     pub artifacts: BTreeMap<String, String>,
-    /// Deprecated copy of `artifacts`, under the name that the first release used.
-    #[serde(default, rename = "artefacts")]
-    pub legacy_artifacts: BTreeMap<String, String>,
     /// The number of timelines (runs or search branches) executed.
     pub timelines: u64,
     /// The total virtual time of all timelines, in nanoseconds.
@@ -375,6 +373,22 @@ pub struct RunInfo {
     pub wall: HostTiming,
     /// A shell command that repeats the run.
     pub command: String,
+}
+
+/// Reads the run of any release's report. The first spelled `artifacts` differently, and the next four wrote
+/// both spellings, which an alias would reject as a duplicate.
+fn read_run_info<'de, D: serde::Deserializer<'de>>(stored: D) -> Result<RunInfo, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct StoredRunInfo {
+        #[serde(flatten)]
+        run: RunInfo,
+        #[serde(default)]
+        artefacts: BTreeMap<String, String>,
+    }
+    let StoredRunInfo { mut run, artefacts } = StoredRunInfo::deserialize(stored)?;
+    run.artifacts.extend(artefacts);
+    Ok(run)
 }
 
 /// Host timing: the only part of a report that differs between runs with the same inputs.

@@ -12,10 +12,9 @@ pub const EXCEPTIONS: &[Allowed] = &[
         what: concat!("art", "efact"),
         paths: &[
             "outcome/src/outcome/model.rs",
-            "judge/tests/snapshots",
             "language/src/plan/model.rs",
             "tests/released",
-            "schemas/report.schema.json",
+            "tests/cli/released.rs",
         ],
         why: "release a544e72 used this spelling in two JSON fields",
     },
