@@ -12,7 +12,8 @@ jobs:
     # Debian, because some tests compare guests with the host's own packages.
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      # The golden state hashes were recorded with exactly this compiler.
+      image: rust:1.95.0-bookworm
       # Some tests create namespaces and mount file systems.
       options: --privileged
     timeout-minutes: 350
@@ -36,3 +37,5 @@ jobs:
           go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
           cargo install --locked mdbook@0.5.2
       - run: .ci/run
+        env:
+          CHAOSRUN_REQUIRE_TOOLCHAIN: "1"

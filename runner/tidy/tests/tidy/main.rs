@@ -25,6 +25,7 @@ mod order;
 mod plan_fields;
 mod sources;
 mod tokens;
+mod tree;
 mod type_names;
 mod words;
 
@@ -75,6 +76,7 @@ fn findings(sources: &Sources) -> Vec<Finding> {
         type_names::findings,
         machine_models::findings,
         evidence::findings,
+        tree::findings,
     ];
     let mut found: Vec<_> = rules.iter().flat_map(|rule| rule(sources)).collect();
     found.sort();

@@ -18,6 +18,8 @@ pub struct File {
     pub text: String,
     /// Empty if the file is not Rust.
     pub code: Vec<Tree>,
+    /// Whether it is a symbolic link, which has no text.
+    pub is_link: bool,
 }
 
 impl Sources {
@@ -28,9 +30,21 @@ impl Sources {
             .ancestors()
             .find(|dir| dir.join("CONTRIBUTING.md").is_file())
             .expect("the package is inside the repository");
+        Self::of_directory(root)
+    }
+
+    /// Like [`Self::of_repository`], for another root.
+    pub fn of_directory(root: &Path) -> Self {
         let mut paths = by_git(root).unwrap_or_else(|| by_walking(root));
         paths.sort();
         let files = paths.into_iter().filter_map(|path| {
+            if root.join(&path).is_symlink() {
+                let empty = File::new(path, String::new());
+                return Some(File {
+                    is_link: true,
+                    ..empty
+                });
+            }
             // git still lists files whose deletion is not staged.
             let bytes = std::fs::read(root.join(&path)).ok()?;
             Some(File::new(
@@ -82,7 +96,12 @@ impl File {
         } else {
             Vec::new()
         };
-        Self { path, text, code }
+        Self {
+            path,
+            text,
+            code,
+            is_link: false,
+        }
     }
 
     /// Whether this is a Rust file.
@@ -133,10 +152,12 @@ fn by_walking(root: &Path) -> Vec<String> {
             let entry = entry.expect("list the sources");
             let path = dir.join(entry.file_name());
             let kind = entry.file_type().expect("list the sources");
-            if kind.is_file() {
-                found.extend(path.to_str().map(str::to_owned));
-            } else if kind.is_dir() && !OUTPUT_DIRS.iter().any(|name| path.ends_with(name)) {
-                dirs.push(path);
+            if OUTPUT_DIRS.iter().any(|name| path.ends_with(name)) {
+                continue;
+            }
+            match kind.is_dir() {
+                true => dirs.push(path),
+                false => found.extend(path.to_str().map(str::to_owned)),
             }
         }
     }
