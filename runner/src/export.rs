@@ -7,11 +7,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chaosrun_judge::report::write::{append_to_file, replace_file};
 use chaosrun_sandbox::exporter;
+use chaosrun_simulator::crash_report::REPORT_PREFIX;
 
-use crate::crash_report::REPORT_PREFIX;
 use crate::recording::write_atomically;
-use crate::report::write::{append_to_file, replace_file};
 
 /// The first argument of an exporter process. The scratch directory and pairs of kind and path follow.
 pub const EXPORTER_ARGUMENT: &str = "--sandbox-exporter";

@@ -54,7 +54,6 @@
 pub mod boot;
 pub mod campaign;
 pub mod cli;
-mod compat;
 mod crash_test;
 pub mod dashboard;
 pub mod debug;
@@ -66,18 +65,5 @@ mod input_dir;
 pub mod recording;
 pub mod starter;
 
-/// A single simulation: run loop, fault injector and checkers. Start at [`run::run`].
-pub mod run {
-    pub use chaosrun_simulator::run::*;
-
-    #[doc(hidden)]
-    pub use crate::compat::run::*;
-}
-
-pub use chaosrun_artifact as artifact;
-pub use chaosrun_judge::{outcome, property, report};
-pub use chaosrun_language::{plan, scenario};
-pub use chaosrun_simulator::{allocator, crash_report, executor, guest_exec, host_memory, replay};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
+pub use chaosrun_checkers::property;
+pub use chaosrun_simulator::allocator;

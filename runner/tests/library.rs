@@ -9,9 +9,11 @@ use chaosrun::campaign::{
     RunOptions, SeedChoice, SnapshotOutcome, Verification, VerifyOptions,
 };
 use chaosrun::filter::SelectionArgs;
-use chaosrun::outcome::{PropertyKind, Verdict};
-use chaosrun::property::checker::Checker;
-use chaosrun::property::{CheckResult, Observation, ObservationKind, RunEnd, register_checker};
+use chaosrun_checkers::property::checker::Checker;
+use chaosrun_checkers::property::{
+    CheckResult, Observation, ObservationKind, RunEnd, register_checker,
+};
+use chaosrun_outcome::outcome::{PropertyKind, Verdict};
 use chaosrun_test_support::ScratchDir;
 use miette::Diagnostic;
 

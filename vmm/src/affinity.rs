@@ -2,9 +2,6 @@
 
 use std::io;
 
-#[doc(hidden)]
-pub use crate::compat::affinity::*;
-
 /// Failure to pin a thread to a host CPU.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot pin a thread to host CPU {cpu}")]

@@ -81,7 +81,6 @@
 //! The CPU itself is the `chaosrun-x86` crate, and `chaosrun-protocol` defines the guest interface.
 
 pub mod affinity;
-mod compat;
 pub mod devices;
 pub mod disk;
 pub mod dlog;
@@ -101,11 +100,7 @@ mod validate;
 pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};
-#[doc(hidden)]
 pub use chaosrun_x86::{CodeProtection, HostAgreement, InstructionGroup};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
 
 /// A hash of the VMM's source code. Cached boots and snapshots are tagged with it, because another
 /// build may behave differently.

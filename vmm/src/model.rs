@@ -56,7 +56,6 @@ impl MachineModel {
     }
 
     /// Whether the model has a rule.
-    #[doc(hidden)]
     #[inline]
     pub const fn has(self, rule: ModelRule) -> bool {
         rule.applies_to(self.number())

@@ -24,9 +24,6 @@ use serde::{Deserialize, Serialize};
 use crate::invariant::invariant;
 use crate::model::MachineModel;
 
-#[doc(hidden)]
-pub use crate::compat::tape::*;
-
 /// The BLAKE3 domain-separation string for stream keys.
 const KEY_CONTEXT: &str = "chaosrun 2026 decision tape: stream key";
 

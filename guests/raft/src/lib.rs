@@ -30,7 +30,6 @@ pub mod bugs;
 pub mod checksum;
 pub mod client;
 pub mod clock;
-mod compat;
 pub mod protocol;
 pub mod rng;
 mod sdk;

@@ -18,9 +18,6 @@ use std::{env, fs};
 use crate::bugs::{Bugs, UnknownBug};
 use crate::protocol::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::settings::*;
-
 /// The configuration of a server or client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {

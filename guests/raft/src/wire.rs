@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::{Message, NodeId, Reply, Request};
 
-#[doc(hidden)]
-pub use crate::compat::wire::*;
-
 /// The maximum payload of a frame, in bytes. The largest possible snapshot fits.
 pub const MAX_FRAME: usize = 1024 * 1024;
 const HEADER: usize = 8;

@@ -11,7 +11,6 @@ pub const DEFAULT_OUTPUT_DIR: &str = "chaosrun-out";
 pub const GITIGNORE_ALL: &str = "*\n";
 
 /// The file in which an output directory lists what chaosrun wrote.
-#[doc(hidden)]
 pub const OUTPUT_MANIFEST: &str = ".chaosrun-manifest";
 
 /// Whether chaosrun writes its reports to a directory.

@@ -46,24 +46,22 @@ mod archive;
 mod boot_cache;
 mod build_step;
 mod cache;
-mod compat;
 mod container;
-mod debian;
+pub mod debian;
 mod disk_cache;
 pub mod disk_image;
 mod erofs;
 mod error;
 mod filesystem;
-#[doc(hidden)]
 pub mod fuzz;
 mod generated;
 pub mod guest;
-mod heartbeat;
+pub mod heartbeat;
 mod host_files;
 mod host_tools;
 pub mod initrd;
 mod kernel;
-mod lock;
+pub mod lock;
 pub mod node_image;
 pub mod packages;
 mod process;
@@ -83,7 +81,6 @@ mod tests;
 pub use boot_cache::BootSnapshotStore;
 pub use disk_cache::{CacheUsage, DiskCache};
 pub use error::ArtifactError;
-#[doc(hidden)]
 pub use generated::OUTPUT_MANIFEST;
 pub use generated::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL, is_generated_dir};
 pub use host_files::HostFiles;
@@ -91,17 +88,3 @@ pub use kernel::{KernelArtifact, ListedArtifact, kernel_recipe};
 pub use process::kill_all as end_programs;
 pub use progress::ArtifactProgress;
 pub use store::ArtifactStore;
-
-/// Items for chaosrun's other crates. They can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::debian::exact::find_earlier_kernel;
-    pub use crate::guest::bundle::write_bundle;
-    pub use crate::guest::init::builtin_programs;
-    pub use crate::heartbeat::Heartbeat;
-    pub use crate::lock::{LockError, apply_lock, lock_as_run, lock_cached, lock_newest};
-    pub use crate::node_image::programs::{code_pages, is_executable, program_pages};
-}
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

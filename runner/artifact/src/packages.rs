@@ -29,9 +29,6 @@ mod python;
 
 pub(crate) use lookup::{TreeRequest, is_intact, listed_packages, with_hash};
 
-#[doc(hidden)]
-pub use crate::compat::packages::*;
-
 /// Packages that only install others or start their services. They are included only if they are
 /// named.
 const INSTALLERS: &[&str] = &[

@@ -10,9 +10,6 @@ use chaosrun_vmm::disk::DiskBacking;
 
 use crate::disk_image::zeros_until;
 
-#[doc(hidden)]
-pub use crate::compat::sparse::*;
-
 const PAGE: usize = 4096;
 /// The size of an entry: a page number and the page.
 const ENTRY: usize = 8 + PAGE;

@@ -6,10 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use chaosrun::artifact::guest::workload;
-use chaosrun::artifact::{self, ArtifactProgress, ArtifactStore};
-use chaosrun::plan::CompiledPlan;
-use chaosrun::plan::model::GuestSource;
+use chaosrun_artifact as artifact;
+use chaosrun_artifact::guest::workload;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_language::plan::model::GuestSource;
 use chaosrun_testkit::{bench, guest, packages};
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -5,14 +5,13 @@
 use std::fs;
 use std::path::Path;
 
-use chaosrun::plan::CompiledPlan;
-use chaosrun::property::history::OperationOutcome;
-use chaosrun::run::cluster::HostResources;
-use chaosrun::run::{RunObserver, RunProgress, RunSetup, run};
+use chaosrun_checkers::property::history::OperationOutcome;
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_simulator::run::cluster::HostResources;
+use chaosrun_simulator::run::{RunObserver, RunProgress, RunSetup, run};
 use chaosrun_testkit::guest::SECOND;
 use chaosrun_testkit::raft::{compiled_in, world};
 use chaosrun_vmm::tape::Tape;
-
 use loopback::LoopbackCluster;
 
 mod loopback;

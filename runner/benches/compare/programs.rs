@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaosrun::artifact::{self, ArtifactProgress, ArtifactStore};
+use chaosrun_artifact as artifact;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 
 use crate::{Workload, packages};
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use chaosrun::plan::CompiledPlan;
-use chaosrun::run::cluster::HostResources;
-use chaosrun::run::{RunObserver, RunProgress, RunSetup, run};
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_simulator::run::cluster::HostResources;
+use chaosrun_simulator::run::{RunObserver, RunProgress, RunSetup, run};
 use chaosrun_testkit::raft::{SCENARIO, compiled, world};
 use chaosrun_vmm::tape::Tape;
 

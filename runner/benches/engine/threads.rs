@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use chaosrun::artifact::node_image::node_images;
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
-use chaosrun::executor::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
-use chaosrun::plan::CompiledPlan;
-use chaosrun::run::{RunEndReason, RunOutcome, RunProgress};
+use chaosrun_artifact::node_image::node_images;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_simulator::executor::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome, RunProgress};
 use chaosrun_testkit::raft;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;

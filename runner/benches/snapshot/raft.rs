@@ -3,8 +3,8 @@
 use std::cell::LazyCell;
 use std::hint::black_box;
 
-use chaosrun::host_memory::resident_bytes;
-use chaosrun::run::cluster::HostResources;
+use chaosrun_simulator::host_memory::resident_bytes;
+use chaosrun_simulator::run::cluster::HostResources;
 use chaosrun_testkit::raft;
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::tape::Tape;

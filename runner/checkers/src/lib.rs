@@ -3,7 +3,6 @@
 //!
 //! Use them through the crate `chaosrun-judge` or `chaosrun`, which re-export them.
 
-mod compat;
 pub mod property;
 
 use chaosrun_outcome::outcome;

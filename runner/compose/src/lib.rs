@@ -54,7 +54,6 @@ pub struct ComposeOptions {
 }
 
 /// What the scenario around a Compose project says about it.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ComposeScope {
     /// The machine model. Older ones keep the translation of their release.
@@ -169,7 +168,6 @@ pub fn translate(options: &ComposeOptions, host: &mut dyn ComposeHost) -> Compos
 }
 
 /// Like [`translate`], for a project that is part of a scenario.
-#[doc(hidden)]
 pub fn translate_in(
     options: &ComposeOptions,
     scope: &ComposeScope,

@@ -18,7 +18,6 @@
 mod background;
 mod coordinator;
 mod error;
-#[doc(hidden)]
 pub mod fuzz;
 #[cfg(feature = "nats")]
 mod nats;

@@ -43,7 +43,6 @@
 //! println!("{}", plan.hash());
 //! ```
 
-mod compat;
 pub mod plan;
 pub mod scenario;
 pub mod schema;

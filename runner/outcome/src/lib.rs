@@ -2,5 +2,4 @@
 //!
 //! Use it through the crate `chaosrun-judge` or `chaosrun`, which re-export it.
 
-mod compat;
 pub mod outcome;

@@ -4,7 +4,7 @@
 //! pulled from a registry is pinned in a lock file. A tag that a local container engine has is not pinned:
 //! the engine is asked every time, so that a rebuilt image takes effect at once.
 
-mod agent;
+pub mod agent;
 mod client;
 mod credentials;
 mod engine;
@@ -18,17 +18,10 @@ mod manifest;
 mod name;
 mod proxy;
 mod pull;
-mod retry;
+pub mod retry;
 mod store;
 #[cfg(test)]
 mod tests;
 
 pub use error::RegistryError;
 pub use fetcher::{ImageFetcher, PullPolicy};
-
-/// Items for chaosrun's other crates. They can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::agent::http_config;
-    pub use crate::retry::{MAX_RETRY_AFTER, retry_after};
-}

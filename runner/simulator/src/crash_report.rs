@@ -19,7 +19,6 @@ use crate::outcome::time::seconds_nanos;
 use crate::scenario::wording::clipped;
 
 /// The start of a crash report's file name.
-#[doc(hidden)]
 pub const REPORT_PREFIX: &str = "chaosrun-internal-error-";
 
 /// A run in progress, as a crash report names it.

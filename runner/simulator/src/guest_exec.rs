@@ -45,7 +45,6 @@ pub fn encode_request(command: &[String]) -> Vec<u8> {
 }
 
 /// Like [`encode_request`], for a process whose output and end [`run`] must not take for its own.
-#[doc(hidden)]
 pub fn encode_named_request(process: &str, command: &[String]) -> Vec<u8> {
     let (program, args) = command.split_first().expect("the command is not empty");
     let request = Order {
@@ -73,7 +72,7 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    #[doc(hidden)]
+    /// The output of a command that could not be started.
     pub fn not_started(reason: &str) -> Self {
         Self {
             end: Some(format!("{NOT_STARTED}: {reason}")),
@@ -82,12 +81,12 @@ impl CommandOutput {
         }
     }
 
-    #[doc(hidden)]
+    /// Whether the command could not be started.
     pub fn failed_to_start(&self) -> bool {
         self.failed_to_start
     }
 
-    #[doc(hidden)]
+    /// The exit code, unless the command was killed or has not ended.
     pub fn exit_code(&self) -> Option<u8> {
         match self.status? {
             ProcessExitStatus::Code(code) => code.try_into().ok(),

@@ -23,7 +23,6 @@ const MAX_COMMENT_CHARS: usize = 2_000;
 /// A KDL node and its layout. `Display` prints one line; [`NodeBuilder::into_file`] prints an
 /// indented document.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct NodeBuilder {
     node: KdlNode,
     children: Vec<NodeBuilder>,
@@ -35,6 +34,7 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
+    /// A node without entries or children.
     pub fn new(name: &str) -> Self {
         Self {
             node: KdlNode::new(name),
@@ -45,15 +45,18 @@ impl NodeBuilder {
         }
     }
 
+    /// Adds an argument or a property.
     pub fn entry(mut self, entry: KdlEntry) -> Self {
         self.node.push(quoted(entry));
         self
     }
 
+    /// Adds an argument.
     pub fn arg(self, value: impl Into<Value>) -> Self {
         self.entry(KdlEntry::new(scalar(value.into())))
     }
 
+    /// Adds several arguments.
     pub fn args<V: Into<Value>>(self, values: impl IntoIterator<Item = V>) -> Self {
         values.into_iter().fold(self, Self::arg)
     }
@@ -66,10 +69,12 @@ impl NodeBuilder {
         }
     }
 
+    /// Adds a child.
     pub fn child(self, child: Self) -> Self {
         self.children([child])
     }
 
+    /// Adds several children.
     pub fn children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
         self.children.extend(children);
         self
@@ -81,6 +86,7 @@ impl NodeBuilder {
         self
     }
 
+    /// Puts a blank line before the node.
     pub fn after_blank_line(mut self) -> Self {
         self.blank_line_before = true;
         self

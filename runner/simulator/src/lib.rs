@@ -4,21 +4,19 @@
 //! Use these modules through the crate `chaosrun`, which re-exports them.
 
 pub mod allocator;
-mod atomic_file;
-mod compat;
+pub mod atomic_file;
 pub mod crash_report;
 pub mod executor;
 pub mod guest_exec;
 pub mod host_memory;
-#[doc(hidden)]
-pub mod internal;
-#[doc(hidden)]
 pub mod kdl_writer;
 pub mod replay;
 pub mod run;
-mod shard;
-mod validation;
+pub mod shard;
+pub mod validation;
 
 use chaosrun_artifact as artifact;
-use chaosrun_judge::{outcome, property, report};
+use chaosrun_checkers::property;
+use chaosrun_judge::report;
 use chaosrun_language::{plan, scenario};
+use chaosrun_outcome::outcome;

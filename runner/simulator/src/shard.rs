@@ -4,13 +4,14 @@ use serde::{Deserialize, Serialize};
 
 /// One job's part of one scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ShardId {
     /// This shard, from 1.
     pub number: u64,
+    /// The number of shards.
     pub shards: u64,
     /// The index of the scenario among the selected ones.
     pub scenario: u64,
+    /// The number of selected scenarios.
     pub scenarios: u64,
 }
 

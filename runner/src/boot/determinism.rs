@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use chaosrun_simulator::internal::{push_link, same_link};
+use chaosrun_simulator::replay::compare::{MachineRun, MachineRunDifference};
+use chaosrun_simulator::run::hash_chain::{push_link, same_link};
 use chaosrun_vmm::dlog::{self, DlogIgnore, DlogReader};
 use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::machine::StateHash;
@@ -18,7 +19,6 @@ use crate::campaign::error::Classify;
 use crate::campaign::host::divergence_help;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::debug::dlog_diff;
-use crate::replay::compare::{MachineRun, MachineRunDifference};
 
 /// The runs differ or cannot be compared.
 #[derive(Debug, Error, Diagnostic)]

@@ -4,6 +4,9 @@ use std::fs::File;
 use std::io::{BufWriter, Read};
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::initrd::{Compression, Initrd, InitrdError};
+use chaosrun_artifact::{ArtifactError, KernelArtifact};
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_vmm::affinity::{self, AffinityError};
 use chaosrun_vmm::devices::hpet;
@@ -16,13 +19,10 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::run_loop::MachineEnd;
-use crate::artifact::initrd::{Compression, Initrd, InitrdError};
-use crate::artifact::{ArtifactError, KernelArtifact};
 use crate::campaign::error::Classify;
 use crate::campaign::host::is_linux;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::doctor;
-use crate::plan::ModelRule;
 use crate::recording::MachineSpec;
 
 /// The maximum size of an initrd, in bytes.
@@ -35,7 +35,7 @@ pub(crate) const DEFAULT_CMDLINE: &str = "console=ttyS0 panic=-1";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MachineOptions {
-    /// A kernel's name or path, as for [`ArtifactStore::kernel`](crate::artifact::ArtifactStore::kernel).
+    /// A kernel's name or path, as for [`ArtifactStore::kernel`](chaosrun_artifact::ArtifactStore::kernel).
     /// [`boot`](super::boot) also takes the path of a machine snapshot, and then ignores the other fields.
     pub kernel: String,
     /// An initrd file, or a directory to pack into one.

@@ -4,13 +4,13 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use chaosrun_simulator::internal::shortage;
+use chaosrun_checkers::property::no_panic::KERNEL_PANIC;
+use chaosrun_simulator::host_memory::monitor::shortage;
 use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::{Machine, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
 
 use crate::campaign::Campaign;
-use crate::property::no_panic::KERNEL_PANIC;
 use crate::recording::MachineEventLog;
 
 /// The length of a step in virtual nanoseconds. It determines when a run that waits for console

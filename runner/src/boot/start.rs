@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use chaosrun_artifact::DiskCache;
+use chaosrun_outcome::outcome::time::human_duration;
 use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::machine::{Machine, MachineError};
@@ -13,10 +15,8 @@ use thiserror::Error;
 
 use super::guest::{LoadedGuest, MachineOptions, boot_refused};
 use super::run_loop::{self, MachineLimits};
-use crate::artifact::DiskCache;
 use crate::campaign::error::Classify;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
-use crate::outcome::time::human_duration;
 use crate::recording::{
     MachineEventLog, MachineSnapshot, MachineSnapshotError, MachineSpec, RecordingFileError,
 };

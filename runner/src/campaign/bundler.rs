@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
+use chaosrun_artifact::ArtifactStore;
+use chaosrun_artifact::provenance::Provenance;
+
 use super::context::Campaign;
 use super::images::ScenarioImages;
 use super::scenario::SelectedScenario;
-use crate::artifact::ArtifactStore;
-use crate::artifact::provenance::Provenance;
 use crate::recording;
 use crate::recording::{Bundle, BundleError, Recording};
 

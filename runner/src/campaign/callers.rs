@@ -1,9 +1,10 @@
 //! Names the function and line of the system calls at which a finding's faults struck.
 
+use chaosrun_outcome::outcome::event::RunEventKind;
+use chaosrun_outcome::outcome::finding::FaultStep;
+use chaosrun_outcome::outcome::text;
+
 use crate::debug::session::{DebugSession, StackFrame};
-use crate::outcome::event::RunEventKind;
-use crate::outcome::finding::FaultStep;
-use crate::outcome::text;
 
 /// Each step costs a part of a replay.
 const MAX_STEPS: usize = 4;

@@ -7,14 +7,15 @@ mod store;
 
 use std::collections::BTreeSet;
 
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_outcome::outcome::model::{PropertyResult, RunReport, Verdict};
+
 use super::exercise::undecided;
 use super::sweep::{Sweep, mark_interrupted};
 use super::variations::TestedBuild;
 use super::variations::account_in;
-use crate::artifact::node_image::NodeImage;
-use crate::outcome::model::{PropertyResult, RunReport, Verdict};
-use crate::plan::{ModelRule, Plan};
-use crate::property::CheckResult;
 pub(super) use store::with_store_canary;
 
 /// Which canaries follow a pass.

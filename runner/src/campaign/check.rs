@@ -6,15 +6,15 @@ mod memoized;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::files::ScenarioFile;
-use crate::artifact::{ArtifactProgress, ArtifactStore, HostFiles};
-use crate::plan::{CompiledPlan, compile_with_model};
-use crate::scenario;
-use crate::scenario::access::host_access;
-use crate::scenario::diag::{Diag, DiagSeverity};
-use crate::scenario::source::{SourceMap, Span};
-use crate::scenario::{LoadedFile, codes};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore, HostFiles};
+use chaosrun_language::plan::{CompiledPlan, compile_with_model};
+use chaosrun_language::scenario::access::host_access;
+use chaosrun_language::scenario::diag::{Diag, DiagSeverity};
+use chaosrun_language::scenario::source::{SourceMap, Span};
+use chaosrun_language::scenario::{self, LoadedFile, codes};
 use memoized::MemoizedFiles;
+
+use super::files::ScenarioFile;
 
 /// A scenario file after parsing and compiling.
 #[derive(Debug)]

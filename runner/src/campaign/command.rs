@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use chaosrun_language::plan::default_explore;
 use serde::{Deserialize, Serialize};
 
 use super::json_file::read_json;
@@ -18,8 +19,6 @@ use super::scenario::SelectedScenario;
 use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
 use crate::filter::ShardId;
 use crate::recording::write_atomically;
-
-use crate::plan::default_explore;
 
 const FILE_NAME: &str = "command.json";
 const FORMAT: u32 = 1;

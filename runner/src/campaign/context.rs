@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore, BootSnapshotStore};
 use chaosrun_distributed::ServerOptions;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::world::BootCache;
@@ -14,7 +15,6 @@ use chaosrun_vmm::world::BootCache;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
 use super::search_event::SearchEvent;
-use crate::artifact::{ArtifactProgress, ArtifactStore, BootSnapshotStore};
 use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
 

@@ -1,15 +1,16 @@
 //! The run without faults that precedes those of a scenario with checks, so that a broken test is not a
 //! finding.
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::suite::SuiteRole;
+use chaosrun_outcome::outcome::finding::MISSING_FILE;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::finding::DerivedRun;
 use super::recompile::{compile_derived, is_copy};
 use super::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
-use crate::outcome::finding::MISSING_FILE;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
-use crate::plan::Plan;
-use crate::plan::suite::SuiteRole;
 
 const DIRECTORY: &str = "without-faults";
 /// The time for which the loads run before the quiet period.

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::SharedProbe;
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::fault::{FaultEffect, ProcessAction};
+use chaosrun_simulator::replay::timeline::observe::SharedProbe;
+use chaosrun_simulator::run;
 
 use super::debugger::replay_failed;
 use super::monitor::ReplayInterrupter;
 use super::{CampaignError, OpenRecording};
 use crate::debug::coverage::{ExecutedCode, SourceCoverage};
 use crate::debug::session::SymbolizedElf;
-use crate::plan::Plan;
-use crate::plan::fault::{FaultEffect, ProcessAction};
-use crate::report::terminal::TerminalStyle;
-use crate::run;
 
 /// The plan without faults. Scheduled commands stay, because they are usually the workload.
 fn without_faults(plan: &Plan) -> Plan {

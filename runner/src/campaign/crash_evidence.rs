@@ -2,9 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::SharedProbe;
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_language::plan::fault::FaultTrigger;
+use chaosrun_language::plan::model::{EngineSetting, Filesystem};
+use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_outcome::outcome::model::{Evidence, RunReport};
+use chaosrun_outcome::outcome::{Finding, Verdict};
+use chaosrun_simulator::replay::timeline::observe::SharedProbe;
+use chaosrun_simulator::run::cluster::{self, HostResources};
+use chaosrun_simulator::run::{CachedStart, RunOutcome, RunSetup};
 use chaosrun_vmm::engine::EngineOptions;
-
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
 
@@ -12,21 +21,9 @@ use super::Campaign;
 use super::callers::name_callers;
 use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
-use crate::artifact::node_image::NodeImage;
 use crate::debug::crash::SyncAdvice;
 use crate::debug::session::{DebugSession, ExplainedCrash, SyncInjector, UntracedChange};
 use crate::explore::search::Search;
-
-use crate::outcome::model::{Evidence, RunReport};
-use crate::outcome::{Finding, Verdict};
-use crate::plan::ModelRule;
-use crate::plan::Plan;
-use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{EngineSetting, Filesystem};
-use crate::property::CheckResult;
-use crate::report::terminal::TerminalStyle;
-use crate::run::cluster::{self, HostResources};
-use crate::run::{CachedStart, RunOutcome, RunSetup};
 
 /// A run that can be repeated, also with other triggers.
 pub(super) struct CrashReplayer<'a> {
@@ -145,9 +142,11 @@ impl CrashReplayer<'_> {
             setup
                 .world
                 .set_probe(crash.node, probe.and_then(SharedProbe::handle));
-            let outcome =
-                crate::run::run(setup, &mut ReplayInterrupter(self.campaign.start_running()))
-                    .ok()?;
+            let outcome = chaosrun_simulator::run::run(
+                setup,
+                &mut ReplayInterrupter(self.campaign.start_running()),
+            )
+            .ok()?;
             (outcome.faults == original.faults).then_some(outcome.judgements)
         };
         let probe = SharedProbe::new(SyncInjector::new(at_ns, thread, &advice.paths));
@@ -168,7 +167,7 @@ impl Sweep<'_> {
         CrashReplayer {
             campaign: self.campaign,
             plan: self.selected.plan(),
-            tape: crate::run::tape(self.selected.plan(), self.seeds[0]),
+            tape: chaosrun_simulator::run::tape(self.selected.plan(), self.seeds[0]),
             images: self.images,
             engine_options: self.engine_options,
             boots: self.boots,
@@ -223,7 +222,7 @@ impl Sweep<'_> {
             plan.run.redraws = witness.redraws.clone();
             let replayer = CrashReplayer {
                 plan: &plan,
-                tape: crate::run::tape(&plan, self.seeds[0]),
+                tape: chaosrun_simulator::run::tape(&plan, self.seeds[0]),
                 ..self.replayer()
             };
             if let Some(change) = replayer.session()?.untraced_change(&mut routes).ok()? {

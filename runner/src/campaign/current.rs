@@ -2,6 +2,10 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use chaosrun_language::plan::model::{DecisionSpec, StartCrash, StartSpec};
+use chaosrun_language::plan::{Plan, PlanOrigins};
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+use chaosrun_outcome::outcome::text::short_line;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -16,12 +20,7 @@ use super::search::SearchOptions;
 use super::start_point::StartPoint;
 use super::{files, recording, snapshot};
 use crate::crash_test::{self, CrashTest, CrashTestError};
-use crate::outcome::text::short_line;
-use crate::plan::Plan;
-use crate::plan::PlanOrigins;
-use crate::plan::model::{DecisionSpec, StartCrash, StartSpec};
 use crate::recording::{Recording, SnapshotFile, resolve_path};
-use crate::scenario::vocab::NEWEST_MODEL;
 
 #[derive(Debug, Error, Diagnostic)]
 enum CurrentError {

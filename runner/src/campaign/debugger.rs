@@ -1,5 +1,13 @@
 //! Opening a debug session on a recording, and building a bug report from one.
 
+use chaosrun_artifact::packages;
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_language::plan::model::{GuestSource, NodeSpec};
+use chaosrun_language::plan::workload::DRIVER_DISK;
+use chaosrun_language::plan::{Plan, PlanOrigins};
+use chaosrun_outcome::outcome::model::HostTiming;
+use chaosrun_simulator::run::cluster::{self, ClusterError, HostResources};
+use chaosrun_simulator::run::{RunError, RunSetup};
 use chaosrun_vmm::tape::Tape;
 use miette::Diagnostic;
 use thiserror::Error;
@@ -9,19 +17,11 @@ use super::crash_evidence::CrashReplayer;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::monitor::ReplayInterrupter;
 use super::recording::{OpenRecording, run_label};
-use crate::artifact::packages;
 use crate::campaign::report::{ReportContext, build_report};
 use crate::debug::native::TrialTools;
 use crate::debug::session::DebugSession;
 use crate::debug::triage::{self, BugReport};
 use crate::explore::minimize::claims_minimality;
-use crate::outcome::model::HostTiming;
-use crate::plan::model::{GuestSource, NodeSpec};
-use crate::plan::workload::DRIVER_DISK;
-use crate::plan::{Plan, PlanOrigins};
-use crate::report::terminal::TerminalStyle;
-use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::{RunError, RunSetup};
 
 /// The commands that a bug report suggests, with their descriptions.
 const NEXT_STEPS: [(&str, &str); 5] = [

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_artifact::internal::find_earlier_kernel;
+use chaosrun_artifact::debian::exact::find_earlier_kernel;
+use chaosrun_artifact::{ArtifactError, ArtifactStore, KernelArtifact};
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::kernel::{DebianKernel, KernelName};
+use chaosrun_language::plan::model::{Artifact, KernelSpec};
 
 use super::SelectedScenario;
-use crate::artifact::{ArtifactError, ArtifactStore, KernelArtifact};
 use crate::explore::checkpoint::plan_hash;
-use crate::plan::Plan;
-use crate::plan::kernel::{DebianKernel, KernelName};
-use crate::plan::model::{Artifact, KernelSpec};
 
 /// The scenario whose plan has the hash `wanted` with earlier Debian kernels. `findings` are the plans of
 /// the search's findings.

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::Plan;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::images::ScenarioImages;
 use super::{Campaign, SeedChoice, SelectedScenario};
-use crate::plan::Plan;
 
 #[derive(Debug, Error, Diagnostic)]
 #[error("`{}` does not contain the recorded scenario `{name}`", file.display())]

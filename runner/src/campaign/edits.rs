@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use chaosrun_language::scenario::source;
+use chaosrun_outcome::outcome::text::short_line;
+
 use super::context::Campaign;
-use crate::outcome::text::short_line;
 use crate::recording::resolve_path;
-use crate::scenario::source;
 
 impl Campaign {
     /// Warns about each file that now differs from its recorded text, so that a user who has fixed a

@@ -3,10 +3,9 @@
 
 use std::fmt;
 
+use chaosrun_simulator::executor::TaskError;
 use chaosrun_vmm::engine::EngineError;
 use miette::{Diagnostic, LabeledSpan, SourceCode};
-
-use crate::executor::TaskError;
 
 /// The category of a [`CampaignError`]. Each one corresponds to an exit code of the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::TaskError;
+use chaosrun_simulator::run::{RunOutcome, RunProgress};
+
 use super::check::CheckedFile;
 use super::search_event::SearchEvent;
-use crate::executor::TaskError;
-use crate::plan::Plan;
-use crate::run::{RunOutcome, RunProgress};
 
 /// A progress event. Events of concurrent runs arrive from several threads.
 ///

@@ -5,22 +5,25 @@ mod promises;
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::{is_search_source, suits_dense_timelines};
+use chaosrun_language::plan::fault::{
+    FaultGenerator, FaultTrigger, FaultVariations, ScheduledFaults,
+};
+use chaosrun_language::plan::property::{ConsistencyLevel, PropertyCheck};
+use chaosrun_language::plan::workload::{WORKLOAD_NODE, WorkloadClient, WorkloadSpec};
+use chaosrun_language::plan::{Plan, PlanOrigins, ScenarioLocation};
+use chaosrun_language::scenario::annotation::repository_path;
+use chaosrun_language::scenario::vocab::Family;
+use chaosrun_outcome::outcome::exercise::{ExerciseAccount, FaultCounts};
+use chaosrun_outcome::outcome::model::{
+    PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict,
+};
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_outcome::outcome::time::{counted, thousands};
+use chaosrun_simulator::run::injector::FaultInjector;
+use chaosrun_simulator::run::injector::permits::{is_search_source, suits_dense_timelines};
 
 use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
-use crate::outcome::exercise::{ExerciseAccount, FaultCounts};
-use crate::outcome::model::{PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict};
-use crate::outcome::text::short_line;
-use crate::outcome::time::{counted, thousands};
-use crate::plan::fault::FaultVariations;
-use crate::plan::fault::{FaultGenerator, FaultTrigger, ScheduledFaults};
-use crate::plan::property::{ConsistencyLevel, PropertyCheck};
-use crate::plan::workload::{WORKLOAD_NODE, WorkloadClient, WorkloadSpec};
-use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
-use crate::run::injector::FaultInjector;
-use crate::scenario::annotation::repository_path;
-use crate::scenario::vocab::Family;
 
 /// A `random` block that drew this many faults and injected none was not just unlucky with its seed.
 const MIN_DRAWS: u64 = 5;
@@ -640,7 +643,7 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
     if let Some(seed) = scope.first_seed
         && (search.is_some() || plan.ready.seed.is_some())
     {
-        let injector = FaultInjector::new(plan, &crate::run::tape(plan, seed));
+        let injector = FaultInjector::new(plan, &chaosrun_simulator::run::tape(plan, seed));
         first.notes.extend(injector.lost_generators().iter().map(|name| {
             format!(
                 "machine model {0} loses all faults of `{name}` after this start-up; remove `model {0}`, or \

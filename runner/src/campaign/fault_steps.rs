@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::{BARE_STOP, new_errors};
-
-use crate::outcome::event::{FaultStage, InjectedFault, RunEvent, RunEventKind};
-use crate::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
-use crate::plan::fault::{FaultPlan, FaultTrigger, TriggerSignal};
-use crate::plan::model::ConsolePattern;
-use crate::property::is_error_line;
-use crate::run::injector::{fault_to_kdl, triggering_call};
-use crate::scenario::vocab::FaultKind;
+use chaosrun_checkers::property::is_error_line;
+use chaosrun_language::plan::fault::{FaultPlan, FaultTrigger, TriggerSignal};
+use chaosrun_language::plan::model::ConsolePattern;
+use chaosrun_language::scenario::vocab::FaultKind;
+use chaosrun_outcome::outcome::event::{FaultStage, InjectedFault, RunEvent, RunEventKind};
+use chaosrun_outcome::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
+use chaosrun_simulator::run::injector::calls::BARE_STOP;
+use chaosrun_simulator::run::injector::{fault_to_kdl, triggering_call};
+use chaosrun_simulator::run::logs::new_errors::new_errors;
 
 /// The number of different errors that are remembered of a run.
 const MAX_ERRORS: usize = 1_000;
@@ -159,10 +159,12 @@ pub(super) fn fault_schedule(
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_language::plan::{NameOnlyResolver, compile};
+    use chaosrun_language::scenario::load_text;
+    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_outcome::outcome::event::FaultRecord;
+
     use super::*;
-    use crate::outcome::event::FaultRecord;
-    use crate::plan::{NameOnlyResolver, compile};
-    use crate::scenario::{load_text, source::ScenarioSyntax};
 
     #[test]
     fn a_fault_has_its_real_duration_and_only_errors_that_are_new() {

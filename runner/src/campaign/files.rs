@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::is_generated_dir;
+use chaosrun_language::scenario::source::{ScenarioSyntax, read};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::error::{CampaignError, Classify, ErrorClass};
-use crate::artifact::is_generated_dir;
-use crate::scenario::source::{ScenarioSyntax, read};
 
 /// The maximum depth of the directory search.
 const MAX_DEPTH: usize = 16;

@@ -5,7 +5,15 @@
 
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::SuspectedFaults;
+use chaosrun_checkers::property::ReachabilityTally;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::lock::ScenarioLock;
+use chaosrun_language::plan::model::{ForkSpec, RedrawSpec};
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_simulator::run::suspects::SuspectedFaults;
 
 use super::bundler::ImageBundler;
 use super::clock::Deadline;
@@ -22,14 +30,6 @@ use super::variations::{RegressionTest, TestedBuild, with_faults_of};
 use crate::explore::minimize::{Minimized, claims_minimality};
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::export::ExportKind;
-use crate::outcome::Verdict;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::signature::FailureSignature;
-use crate::outcome::text::short_line;
-use crate::plan::Plan;
-use crate::plan::lock::ScenarioLock;
-use crate::plan::model::{ForkSpec, RedrawSpec};
-use crate::property::ReachabilityTally;
 
 /// The scenario that a finding includes no longer compiles.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]

@@ -5,12 +5,12 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use chaosrun_outcome::outcome::signature::FailureSignature;
 use serde::{Deserialize, Serialize};
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::json_file::read_json;
 use super::output::SCENARIO;
-use crate::outcome::signature::FailureSignature;
 use crate::recording::write_atomically;
 
 const ENTRY_FILE: &str = "finding.json";

@@ -3,6 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::property::PropertyCheck;
+use chaosrun_language::plan::workload::RecoveryGoal;
+use chaosrun_outcome::outcome::RunEvent;
+use chaosrun_outcome::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
+use chaosrun_outcome::outcome::text::short_line;
+
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::exercise::{client_gaps, undecided};
 use super::images::ScenarioImages;
@@ -10,13 +17,6 @@ use super::recompile::compile_derived;
 use super::sweep::{Sweep, mark_interrupted};
 use super::variations::{RegressionTest, TestedBuild, VariationRates, account_in, with_faults_of};
 use crate::explore::reproducer::Reproducer;
-use crate::outcome::RunEvent;
-use crate::plan::property::PropertyCheck;
-use crate::plan::workload::RecoveryGoal;
-
-use crate::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
-use crate::outcome::text::short_line;
-use crate::plan::Plan;
 use crate::recording::Recording;
 
 const DIRECTORY: &str = "variations";

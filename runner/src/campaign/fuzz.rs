@@ -6,27 +6,28 @@ use std::error::Error;
 use std::io;
 use std::path::Path;
 
-use chaosrun_simulator::internal::{pack, unpack};
+use chaosrun_simulator::executor::wire::{pack, unpack};
 use serde_bytes::ByteBuf;
 use serde_json::value::RawValue;
 use serde_json::{from_str, to_string};
 
 use super::output::OutputDir;
 pub use super::remote::codec::JobKind;
-use super::remote::codec::{ExecutorSetup, PortableRequest, frame};
-use crate::executor::{
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::ExploreSpec;
+use chaosrun_outcome::outcome::model::RunReport;
+use chaosrun_simulator::executor::{
     BranchExecutor, BranchRequest, BranchResult, ClusterSpec, Executor, RootState, RunExecutor,
     RunRequest, StopCheck, TrialExecutor, execute_all,
 };
+use chaosrun_simulator::run::RunOutcome;
+
+use super::remote::codec::{ExecutorSetup, PortableRequest, frame};
 use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
 use crate::explore::islands::schedule::{EpochSchedule, IslandProgress};
 use crate::explore::search::exchange::EpochReport;
 use crate::explore::search::portfolio::Portfolio;
 use crate::explore::search::{Search, SearchSettings};
-use crate::outcome::model::RunReport;
-use crate::plan::Plan;
-use crate::plan::model::ExploreSpec;
-use crate::run::RunOutcome;
 
 /// The result of an entry point. An error means that the input was refused.
 pub type FuzzResult<T = ()> = Result<T, Box<dyn Error>>;
@@ -163,7 +164,7 @@ pub fn receive_run(
 ) -> FuzzResult<RunOutcome> {
     let request = RunRequest {
         capture_dir: Some(dir.to_owned()),
-        ..RunRequest::new(crate::run::tape(plan, 1))
+        ..RunRequest::new(chaosrun_simulator::run::tape(plan, 1))
     };
     Ok(request.decode_output(&frame(&(packed(outcome)?, vec![capture])), plan)?)
 }

@@ -1,7 +1,12 @@
 //! Checks that this host can run a plan (memory, CPU pinning, KVM), and the choice of engine for nodes
 //! with `engine "auto"`.
 
-use chaosrun_simulator::internal::{MemoryRefused, MonitorHooks, check_memory, start_monitor};
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::model::{EngineSetting, NodeSpec};
+use chaosrun_simulator::host_memory::estimate::{MemoryRefused, check_memory};
+use chaosrun_simulator::host_memory::monitor::{MonitorHooks, start_monitor};
 use chaosrun_vmm::affinity::{self, AffinityError};
 use chaosrun_vmm::engine::EngineKind;
 use miette::Diagnostic;
@@ -9,11 +14,7 @@ use thiserror::Error;
 
 use super::context::{Campaign, notify_process};
 use super::error::{CampaignError, Classify, ErrorClass};
-use crate::artifact::node_image::NodeImage;
 use crate::doctor;
-use crate::plan::Plan;
-use crate::plan::kernel::KernelName;
-use crate::plan::model::{EngineSetting, NodeSpec};
 
 /// A node requests the KVM engine, which cannot run it on this host.
 #[derive(Debug, Error, Diagnostic)]

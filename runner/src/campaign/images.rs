@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use chaosrun_artifact::ArtifactStore;
+use chaosrun_artifact::node_image::{ImageBuilder, ImageParts, NodeImage};
+use chaosrun_artifact::provenance::DebugProgram;
+use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::{CompiledPlan, Plan};
+
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::recompile::is_copy;
 use super::scenario::SelectedScenario;
 use super::spanned_error::SpannedArtifactError;
-use crate::artifact::ArtifactStore;
-use crate::artifact::node_image::{ImageBuilder, ImageParts, NodeImage};
-use crate::artifact::provenance::DebugProgram;
-use crate::plan::kernel::KernelName;
-use crate::plan::{CompiledPlan, Plan};
 
 /// The image of each node of a scenario.
 #[derive(Clone)]

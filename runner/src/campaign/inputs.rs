@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 
+use chaosrun_artifact::node_image::{NodeImage, node_images};
+use chaosrun_artifact::provenance::{self, DebugProgram, Provenance};
+use chaosrun_artifact::{ArtifactError, ArtifactStore};
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::context::Campaign;
 use super::error::{CampaignError, ErrorClass};
-use crate::artifact::node_image::{NodeImage, node_images};
-use crate::artifact::provenance::{self, DebugProgram, Provenance};
-use crate::artifact::{ArtifactError, ArtifactStore};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::plan::PlanOrigins;
 use crate::recording::{self, Bundle, BundleContents, BundleError, Recording, SnapshotFile};
 
 /// The boot images and guest programs of a recorded run, restored for a replay.

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::lock::ScenarioLock;
 use kdl::{KdlDocument, KdlNode};
 
 use crate::explore::reproducer::relocate;
-use crate::plan::lock::ScenarioLock;
 
 /// The last line of a finding's header.
 pub(super) const FINDING_HINT: &str =

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::finding::{Finding, FindingKind};
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
+
 use super::findings_store::{FindingStatus, FindingsStore, StoredFinding};
-use crate::outcome::Verdict;
-use crate::outcome::finding::{Finding, FindingKind};
-use crate::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
-use crate::outcome::signature::FailureSignature;
-use crate::run::{RunEndReason, RunOutcome};
 
 /// The failures that one run proves, as opposed to properties that no run has reached.
 pub(super) fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {

@@ -4,6 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::cause::FailureCause;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::signature::{DAMAGED_DATA, template};
+use chaosrun_outcome::outcome::text::short_line;
+
 use super::clock;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::findings_store::{FindingStatus, FindingsStore, StoredFinding};
@@ -12,12 +18,6 @@ use super::recompile::compile_derived;
 use super::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, relocate, scenario_text};
 use crate::filter::FilterSubject;
-
-use crate::outcome::Verdict;
-use crate::outcome::cause::FailureCause;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::signature::{DAMAGED_DATA, template};
-use crate::outcome::text::short_line;
 
 /// Whether the failure of a finding's reproducer is that finding, although it has another `stored` symptom.
 fn has_new_symptom(stored: &str, has_same_summary: bool, cause: &FailureCause) -> bool {
@@ -350,13 +350,16 @@ mod tests {
             false,
             &panic("index.rs:12:5")
         ));
-        let killed = FailureCause::program("db", crate::outcome::cause::ProgramFate::Killed(11));
+        let killed = FailureCause::program(
+            "db",
+            chaosrun_outcome::outcome::cause::ProgramFate::Killed(11),
+        );
         assert!(!has_new_symptom("db was killed by signal 6", true, &killed));
         assert!(has_new_symptom("", false, &killed));
         let damage = FailureCause::Anomaly("damaged data: rows are lost".to_owned());
         assert!(has_new_symptom("damaged data", false, &damage));
         assert!(!has_new_symptom("damaged data: rows", false, &damage));
-        let location = Some(crate::outcome::FileLocation::new("t.py", 9));
+        let location = Some(chaosrun_outcome::outcome::FileLocation::new("t.py", 9));
         let test = FailureCause::Test {
             message: "assert 1 == 2".to_owned(),
             location,

@@ -1,12 +1,13 @@
 //! Tells a system that is stuck from one that is only slower to recover than its `quiet` period allows.
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::property::PropertyCheck;
+use chaosrun_outcome::outcome::model::{Evidence, RunReport};
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_outcome::outcome::{Finding, FindingKind, Verdict};
+use chaosrun_simulator::run::RunOutcome;
+
 use super::sweep::Sweep;
-use crate::outcome::model::{Evidence, RunReport};
-use crate::outcome::time::human_duration;
-use crate::outcome::{Finding, FindingKind, Verdict};
-use crate::plan::Plan;
-use crate::plan::property::PropertyCheck;
-use crate::run::RunOutcome;
 
 /// The longer quiet period is this multiple of the scenario's, and at least [`MIN_QUIET_NS`].
 const QUIET_FACTOR: u64 = 2;

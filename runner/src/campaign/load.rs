@@ -3,20 +3,21 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::ArtifactStore;
+use chaosrun_judge::report::sources::GuestSourceReader;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::guest::GuestSource;
+use chaosrun_language::plan::model::Artifact;
+use chaosrun_language::scenario::diag::{DiagFormat, DiagSeverity, render};
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+
 use super::check::{CheckOptions, check_files};
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::event::CampaignEvent;
 use super::files;
 use super::scenario::SelectedScenario;
-use crate::artifact::ArtifactStore;
 use crate::filter::SeedRange;
-use crate::plan::Plan;
-use crate::plan::guest::GuestSource;
-use crate::plan::model::Artifact;
-use crate::report::sources::GuestSourceReader;
-use crate::scenario::diag::{DiagFormat, DiagSeverity, render};
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// The most seeds in one scenario's sweep.
 const MAX_SEEDS: u128 = 1_000_000;

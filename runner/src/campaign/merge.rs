@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use chaosrun_language::plan::Plan;
+
 use super::error::CampaignError;
 use super::output::OutputDir;
 use super::start_point::StartPoint;
 use super::{Campaign, RunOptions, RunResults, SelectedScenario, recompile, snapshot};
-use crate::plan::Plan;
 
 impl Campaign {
     /// Combines the shards in and below `dirs` into the reports that one machine would have written, like

@@ -5,12 +5,18 @@ mod suspects;
 
 use std::path::{Path, PathBuf};
 
-use chaosrun_artifact::internal::lock_as_run;
+use chaosrun_artifact::lock::lock_as_run;
 use miette::Diagnostic;
 use thiserror::Error;
 
 pub(super) use self::passes::minimize_finding;
 pub(super) use self::suspects::report_single_fault;
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_language::plan::lock::{LockSubject, ScenarioLock};
+use chaosrun_outcome::outcome::model::RunReport;
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_outcome::outcome::text::short_line;
+
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
@@ -25,11 +31,6 @@ use super::run_options::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::Sweep;
-use crate::outcome::model::RunReport;
-use crate::outcome::signature::FailureSignature;
-use crate::outcome::text::short_line;
-use crate::plan::PlanOrigins;
-use crate::plan::lock::{LockSubject, ScenarioLock};
 use crate::recording::{Recording, resolve_path};
 
 /// Options of [`Campaign::minimize`].

@@ -41,7 +41,6 @@ pub(crate) mod files;
 mod finding;
 mod findings_store;
 mod fix_check;
-#[doc(hidden)]
 pub mod fuzz;
 pub(crate) mod host;
 mod images;

@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::HostTiming;
+use chaosrun_simulator::executor::{BatchObserver, TaskError};
+use chaosrun_simulator::run::{RunObserver, RunOutcome, RunProgress};
+
 use super::clock;
 use super::context::Campaign;
 use super::event::CampaignEvent;
-use crate::executor::{BatchObserver, TaskError};
-use crate::outcome::model::HostTiming;
-use crate::plan::Plan;
-use crate::property::CheckResult;
-use crate::run::{RunObserver, RunOutcome, RunProgress};
 
 /// The minimum interval between two progress events, and two checks of the wall limit, in one run.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);

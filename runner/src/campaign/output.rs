@@ -16,13 +16,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::artifact::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL};
+use chaosrun_artifact::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL};
+use chaosrun_judge::report::html::{LoadedSources, write_with_sources};
+use chaosrun_judge::report::write::{ReportTargets, ReportWriteError, replace_file, write_all};
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::{ReportDocument, RunReport};
+
 use crate::dashboard::runs;
 use crate::explore::checkpoint;
-use crate::outcome::model::{ReportDocument, RunReport};
-use crate::plan::Plan;
-use crate::report::html::{LoadedSources, write_with_sources};
-use crate::report::write::{ReportTargets, ReportWriteError, replace_file, write_all};
 
 /// The name of the recording in a run's output directory.
 pub(crate) const RECORDING_FILE: &str = "recording.crr";

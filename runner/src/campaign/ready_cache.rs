@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
-use chaosrun_simulator::internal::lock;
+use chaosrun_artifact::DiskCache;
+use chaosrun_simulator::executor::batch::lock;
+use chaosrun_simulator::run::{ReadyCache, StoredRun};
 use chaosrun_vmm::envelope::EnvelopeFormat;
 
 use super::context::{BootMode, Campaign};
 use super::error::{CampaignError, Classify, ErrorClass};
-use crate::artifact::DiskCache;
-use crate::run::{ReadyCache, StoredRun};
 
 /// The file header. The payload is the cache key, which covers plan and seed, followed by the
 /// serialized run. Raise the version when the contents of a [`StoredRun`] change.

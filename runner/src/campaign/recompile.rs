@@ -9,16 +9,19 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use chaosrun_language::plan::artifacts::{
+    ArtifactLookupError, CargoPackage, ImageRequest, ResolvedImage,
+};
+use chaosrun_language::plan::model::{Artifact, DiskSource};
+use chaosrun_language::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
+use chaosrun_language::scenario::{load, load_derived};
+
 use super::context::Campaign;
 use super::edits::current_text;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::{OutputManifest, writing};
 use super::scenario::SelectedScenario;
-use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, ImageRequest, ResolvedImage};
-use crate::plan::model::{Artifact, DiskSource};
-use crate::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
 use crate::recording::resolve_path;
-use crate::scenario::{load, load_derived};
 
 /// The subdirectory of an output directory that holds a copy of the recorded scenario files.
 const COPY_DIR: &str = "recorded-scenario";

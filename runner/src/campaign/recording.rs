@@ -6,6 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use chaosrun_artifact::node_image::GuestSymbols;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line, short_line};
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::executor::{ClusterSpec, RunRange, RunTask, TaskError, run_batch};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
 use miette::Diagnostic;
@@ -21,17 +27,9 @@ use super::host::{divergence_help, uses_kvm};
 use super::inputs::RecordedInputs;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
-use crate::artifact::node_image::GuestSymbols;
 use crate::debug::native::TrialTools;
-use crate::executor::ClusterSpec;
-use crate::executor::run_batch;
-use crate::executor::{RunRange, RunTask, TaskError};
-use crate::outcome::text::{path_argument, shell_line, short_line};
-use crate::outcome::time::human_duration;
-use crate::plan::Plan;
 use crate::recording;
 use crate::recording::{Recording, RecordingFileError, ReproductionResult};
-use crate::run::{RunEndReason, RunOutcome};
 
 /// A recording cannot be replayed, or its replay diverges.
 #[derive(Debug, Error, Diagnostic)]

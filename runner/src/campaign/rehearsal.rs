@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
+use chaosrun_language::plan::ModelRule;
+use chaosrun_language::plan::property::PropertyCheck;
+use chaosrun_language::scenario::vocab::{FaultKind, NodeKind};
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+use chaosrun_outcome::outcome::text::line;
 use chaosrun_protocol::store::StoreCanary;
 
 use super::canaries::with_store_canary;
 use super::sweep::Sweep;
 use super::variations::account_in;
 use crate::crash_test::stubs::needed_program;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
-use crate::outcome::text::line;
-use crate::plan::ModelRule;
-use crate::plan::property::PropertyCheck;
-use crate::scenario::vocab::{FaultKind, NodeKind};
 
 /// Why a crash test that has changed these files cannot pass, as a message with its help.
 pub(super) fn files_in_memory(files: &BTreeSet<String>) -> Option<(String, &'static str)> {

@@ -15,16 +15,17 @@ use chaosrun_distributed::{
 
 pub(super) use self::dispatch::Dispatcher;
 pub use self::worker::WorkOptions;
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::EngineSetting;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::OutputDir;
-use crate::artifact::node_image::NodeImage;
 use crate::dashboard::WORKERS_FILE;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::plan::Plan;
-use crate::plan::model::EngineSetting;
 use crate::recording::{Bundle, RecordingFileError, write_atomically};
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// A scenario cannot be sent to workers.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]

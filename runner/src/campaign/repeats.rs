@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::RunReport;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
+
 use super::context::Campaign;
-use crate::outcome::model::RunReport;
-use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome};
 
 /// A digest of a run's observable behavior: its faults with their times, its other events in order,
 /// its traffic counters and its collected files. `None` if the run was stopped early.

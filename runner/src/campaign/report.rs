@@ -3,35 +3,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaosrun_protocol::setup::PROBE_EVENT;
-use chaosrun_simulator::internal::{
-    CONSOLE_TAIL, console_tail, flood_errors, network_summaries, probe_failure, program_ended,
-    with_startup_details,
+use chaosrun_checkers::property::no_hang::describe_startup_failures;
+use chaosrun_checkers::property::{CheckResult, StartupFailure};
+use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::model::EngineSetting;
+use chaosrun_language::plan::{Plan, PlanOrigins};
+use chaosrun_outcome::outcome::event::{RunEvent, RunEventKind};
+use chaosrun_outcome::outcome::excerpt::{lead_up, may_explain_failure};
+use chaosrun_outcome::outcome::model::{
+    ErrorCause, EvaluationCounts, Evidence, HostTiming, PropertyKind, PropertyResult, RunInfo,
+    RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
-
-use super::scenario::location;
-use crate::plan::kernel::KernelName;
-use crate::replay::compare::{HashDivergence, ReplayResult};
-use crate::run::{RunEndReason, RunOutcome};
+use chaosrun_outcome::outcome::summary::NodeSummary;
+use chaosrun_outcome::outcome::time::{counted, human_duration};
+use chaosrun_protocol::setup::PROBE_EVENT;
+use chaosrun_simulator::executor::TaskError;
+use chaosrun_simulator::replay::compare::{HashDivergence, ReplayResult};
+use chaosrun_simulator::run::logs::notes::{
+    CONSOLE_TAIL, console_tail, probe_failure, program_ended, with_startup_details,
+};
+use chaosrun_simulator::run::monitor::evidence::flood_errors;
+use chaosrun_simulator::run::outcome::network_summaries;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineError;
-
 use chaosrun_vmm::engine::HOST_COUNTER_CAVEAT;
 
 use super::fault_steps::{fault_schedule, first_errors};
 use super::host::KVM_DIVERGENCE;
-use crate::executor::TaskError;
-use crate::outcome::event::{RunEvent, RunEventKind};
-use crate::outcome::excerpt::{lead_up, may_explain_failure};
-use crate::outcome::model::{
-    ErrorCause, EvaluationCounts, Evidence, HostTiming, PropertyKind, PropertyResult, RunInfo,
-    RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
-};
-use crate::outcome::summary::NodeSummary;
-use crate::outcome::time::{counted, human_duration};
-use crate::plan::model::EngineSetting;
-use crate::plan::{Plan, PlanOrigins};
-use crate::property::no_hang::describe_startup_failures;
-use crate::property::{CheckResult, StartupFailure};
+use super::scenario::location;
 
 /// The information for a report that is not part of the outcome.
 #[derive(Debug, Clone)]
@@ -137,7 +136,8 @@ fn sandbox_restrictions() -> Vec<String> {
 
 /// The name of the engine or engines that execute the nodes.
 fn engine(plan: &Plan) -> &'static str {
-    let on_kvm = |node: &&crate::plan::model::NodeSpec| node.engine == EngineSetting::Kvm;
+    let on_kvm =
+        |node: &&chaosrun_language::plan::model::NodeSpec| node.engine == EngineSetting::Kvm;
     match plan.nodes.iter().filter(on_kvm).count() {
         0 => "exact",
         some if some < plan.nodes.len() => "exact and kvm",
@@ -167,7 +167,7 @@ fn caveats(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
 
 /// The hashes of all kernels, disk images and guest programs, by display name.
 fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
-    use crate::plan::model::{DiskSource, GuestSource};
+    use chaosrun_language::plan::model::{DiskSource, GuestSource};
     let mut all = BTreeMap::new();
     for node in &plan.nodes {
         all.insert(
@@ -465,7 +465,7 @@ fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
 }
 
 fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
-    let of = |(index, node): (usize, &crate::plan::model::NodeSpec)| {
+    let of = |(index, node): (usize, &chaosrun_language::plan::model::NodeSpec)| {
         let counters = outcome.counters.nodes.get(index);
         NodeSummary {
             name: node.name.clone(),

@@ -8,6 +8,9 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::ArtifactError;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+use chaosrun_outcome::outcome::model::{ErrorCause, ToolError};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -22,12 +25,9 @@ use super::{
     Campaign, CampaignError, ErrorClass, RunOptions, RunResults, SeedChoice, SelectedScenario,
     recompile, snapshot,
 };
-use crate::artifact::ArtifactError;
 use crate::explore::checkpoint::{CheckpointError, FILE_NAME, SearchCheckpoint, plan_hash};
 use crate::filter::FilterSubject;
-use crate::outcome::model::{ErrorCause, ToolError};
 use crate::recording::{self, Recording, resolve_path};
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// New limits for a resumed search. `None` keeps the limit that the search had.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

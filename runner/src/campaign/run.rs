@@ -3,6 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_checkers::property::ReachabilityTally;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_sandbox::SandboxPolicy;
 use chaosrun_vmm::world::BootCache;
 
@@ -12,8 +15,6 @@ use super::command::{CommandPart, PENDING_FILE};
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
-use super::start_point::{PartPlace, StartPoint};
-
 use super::images::ScenarioImages;
 use super::known::KnownFindings;
 use super::load::SeedChoice;
@@ -25,12 +26,10 @@ use super::scenario::SelectedScenario;
 use super::settings_reach::{SettingsReach, SettingsShare};
 use super::shard_set::ShardSet;
 use super::site::JobSite;
+use super::start_point::{PartPlace, StartPoint};
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::explore::checkpoint::SearchCheckpoint;
 use crate::filter::ShardId;
-use crate::outcome::model::RunReport;
-use crate::plan::Plan;
-use crate::property::ReachabilityTally;
 
 /// Scenarios that can run without further access to the project.
 pub(super) struct PreparedScenarios<'a> {

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
+
 use super::findings_store::FindingsStore;
 use super::load::SeedChoice;
 use super::output::OutputError;
 use super::scenario::SelectedScenario;
-use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
-use crate::plan::Plan;
 
 /// The options of [`Campaign::run`](super::Campaign::run). Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]

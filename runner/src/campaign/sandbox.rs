@@ -6,13 +6,13 @@
 use std::net::IpAddr;
 
 use chaosrun_distributed::ServerOptions;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::EngineSetting;
 use chaosrun_sandbox::SandboxPolicy;
 
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use crate::export;
-use crate::plan::Plan;
-use crate::plan::model::EngineSetting;
 
 const DEFAULT_NATS_PORT: u16 = 4222;
 

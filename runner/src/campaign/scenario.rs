@@ -4,16 +4,16 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chaosrun_judge::report::sources::GuestSourceFiles;
+use chaosrun_language::plan::{CompiledPlan, Plan, PlanOrigins, ScenarioLocation};
+use chaosrun_language::scenario::source::{SourceFile, SourceMap};
+use chaosrun_outcome::outcome::model::FileLocation;
+
 use super::check::CheckedFile;
 use super::context::Campaign;
 use super::error::CampaignError;
 use super::inputs::RecordedInputs;
-use crate::outcome::model::FileLocation;
-use crate::plan::ScenarioLocation;
-use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
-use crate::report::sources::GuestSourceFiles;
-use crate::scenario::source::{SourceFile, SourceMap};
 
 /// A compiled scenario, or one variant of a scenario's matrix.
 #[derive(Clone)]

@@ -10,7 +10,14 @@ mod islands;
 mod reporter;
 mod session;
 
-use chaosrun_simulator::internal::is_shortage;
+use chaosrun_language::plan::default_explore;
+use chaosrun_language::plan::model::{
+    CoverageSource, EngineSetting, ExploreMode, ExploreSpec, SearchTechnique,
+};
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_simulator::executor::TaskError;
+use chaosrun_simulator::host_memory::monitor::is_shortage;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -29,19 +36,12 @@ use super::shard::STOP_AFTER_REACHED;
 use super::site::JobSite;
 use super::start_point::StartPoint;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
-use crate::executor::TaskError;
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::islands::MAX_ISLANDS;
 use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::text::short_line;
-use crate::plan::default_explore;
-use crate::plan::model::{
-    CoverageSource, EngineSetting, ExploreMode, ExploreSpec, SearchTechnique,
-};
 
 /// Overrides for a scenario's `explore` block. `None` keeps the scenario's value, or the default if the
 /// scenario has no such block.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use chaosrun_language::plan::Plan;
+
 use crate::explore::search::Search;
-use crate::plan::Plan;
 
 /// A progress event of a search or a minimization. Events are emitted on the thread that called the
 /// campaign.

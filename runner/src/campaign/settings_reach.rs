@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::outcome::Verdict;
-use crate::property::{CheckResult, ReachabilityTally};
+use chaosrun_checkers::property::{CheckResult, ReachabilityTally};
+use chaosrun_outcome::outcome::Verdict;
 
 /// What the earlier combinations have reached, and what they have left open.
 #[derive(Default)]

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::io;
 
 use chaosrun_distributed::BuildIdentity;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::{HostTiming, RunReport};
+use chaosrun_simulator::executor::RunRequest;
+use chaosrun_simulator::run::RunOutcome;
 use serde::{Deserialize, Serialize};
 
 use super::output::job_files::file_names;
 use super::output::{OutputDir, OutputError, writing};
 use super::remote::codec::PortableRequest;
 use super::run_options::ReplayMode;
-use crate::executor::RunRequest;
 use crate::filter::ShardId;
-use crate::outcome::model::{HostTiming, RunReport};
-use crate::plan::Plan;
 use crate::recording::{ImageDigest, write_atomically};
-use crate::run::RunOutcome;
 
 pub(super) const MANIFEST_FILE: &str = "shard.json";
 pub(super) const MANIFEST_FORMAT: u32 = 1;

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use chaosrun_simulator::internal::lock;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_simulator::executor::batch::lock;
+use chaosrun_simulator::executor::{Executor, RequestQueue, Response, RunRequest};
+use chaosrun_simulator::run::RunEndReason;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -17,11 +21,7 @@ use super::shard::{
     MANIFEST_FILE, MANIFEST_FORMAT, STOP_AFTER_REACHED, ShardManifest, is_result, run_file,
 };
 use super::{Campaign, RunOptions, SeedChoice};
-use crate::executor::{Executor, RequestQueue, Response, RunRequest};
 use crate::filter::SeedRange;
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::plan::Plan;
-use crate::run::RunEndReason;
 
 /// How many levels below a given directory shards are looked for.
 const MAX_DEPTH: usize = 5;

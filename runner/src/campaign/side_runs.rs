@@ -1,14 +1,14 @@
 //! Runs that test a test, such as canaries and variations. They write no files and show no progress, because
 //! their failures are expected.
 
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::{RunTask, run_batch};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::tape::Tape;
 
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::sweep::Sweep;
-use crate::artifact::node_image::NodeImage;
-use crate::executor::{RunTask, run_batch};
-use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome};
 
 impl Sweep<'_> {
     /// Runs plans with their seeds on this host, and returns what `reduce` makes of each outcome. An error
@@ -24,7 +24,7 @@ impl Sweep<'_> {
         };
         let tapes: Vec<Tape> = runs
             .iter()
-            .map(|(plan, seed)| crate::run::tape(plan, *seed))
+            .map(|(plan, seed)| chaosrun_simulator::run::tape(plan, *seed))
             .collect();
         let task = |((plan, _), tape)| RunTask {
             plan,

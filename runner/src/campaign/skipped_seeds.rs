@@ -1,8 +1,9 @@
 //! What it means for a sweep's verdict that some of its seeds were not run.
 
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::time::counted;
+
 use super::sweep::{Sweep, mark_interrupted};
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::time::counted;
 
 impl Sweep<'_> {
     /// Says in the last report how many seeds were skipped, and why.

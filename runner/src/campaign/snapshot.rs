@@ -3,6 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::executor::{RunRange, RunTask};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome, SnapshotRequest, StoredRun};
 use chaosrun_vmm::tape::Tape;
 use miette::Diagnostic;
 use thiserror::Error;
@@ -15,13 +21,7 @@ use super::recording::check_prefix;
 use super::run_options::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::start_point::StartPoint;
-use crate::artifact::node_image::NodeImage;
-use crate::executor::{RunRange, RunTask};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::outcome::time::human_duration;
-use crate::plan::Plan;
 use crate::recording::{MachineSnapshot, Recording, RecordingFileError, RunInputs, SnapshotFile};
-use crate::run::{RunEndReason, RunOutcome, SnapshotRequest, StoredRun};
 
 /// A snapshot cannot be taken or used.
 #[derive(Debug, Error, Diagnostic)]
@@ -95,7 +95,7 @@ impl Campaign {
         let images = self.images(scenario)?;
         self.confine(self.policy_for([plan]))?;
         let seed = seed.unwrap_or(plan.run.seed_first);
-        let tape = crate::run::tape(plan, seed);
+        let tape = chaosrun_simulator::run::tape(plan, seed);
         let (outcome, stored) = self.run_to(at_ns, plan, &images, &tape)?;
         let Some(stored) = stored else {
             if let RunEndReason::Stopped(why) = outcome.end {

@@ -3,10 +3,9 @@
 
 use std::fmt;
 
+use chaosrun_artifact::ArtifactError;
+use chaosrun_language::plan::{PlanOrigins, ScenarioLocation};
 use miette::{Diagnostic, LabeledSpan, NamedSource, SourceCode, SourceOffset};
-
-use crate::artifact::ArtifactError;
-use crate::plan::{PlanOrigins, ScenarioLocation};
 
 /// An artifact error and the scenario text that caused it.
 #[derive(Debug)]

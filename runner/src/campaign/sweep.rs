@@ -6,7 +6,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::execute_runs;
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_checkers::property::{CheckResult, ReachabilityTally};
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::model::{
+    ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError,
+};
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::executor::runs::execute_runs;
+use chaosrun_simulator::executor::{ClusterSpec, RunExecutor, RunRange, RunRequest, TaskError};
+use chaosrun_simulator::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
+use chaosrun_simulator::run::{ReadyCache, RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
@@ -27,20 +39,9 @@ use super::settings_reach::SettingsShare;
 use super::shard_set::SavedRuns;
 use super::site::JobSite;
 use super::{recompile, repeats};
-use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
-use crate::executor::{ClusterSpec, RunRange, TaskError};
-use crate::executor::{RunExecutor, RunRequest};
-use crate::outcome::Verdict;
-use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::outcome::time::human_duration;
-use crate::plan::Plan;
-use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::command::seed_command;
 use crate::recording::{Recording, RunInputs, SnapshotFile};
-use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
-use crate::run::{ReadyCache, RunEndReason, RunOutcome};
 
 /// Everything needed to run one scenario with a list of seeds and write the results.
 pub(super) struct Sweep<'a> {
@@ -356,7 +357,7 @@ impl Sweep<'_> {
                 first + 1
             });
             let run = SeedRun {
-                tape: crate::run::tape(&self.selected.compiled.plan, seed),
+                tape: chaosrun_simulator::run::tape(&self.selected.compiled.plan, seed),
                 dir,
                 task: first,
                 replay_task,

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use chaosrun_language::plan::model::ExploreSpec;
+
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::{START_FILE, writing};
 use super::remote::build_identity;
@@ -9,7 +11,6 @@ use super::run_options::ReplayMode;
 use super::shard::{MANIFEST_FORMAT, ShardManifest, ShardSettings, ShardWriter};
 use super::sweep::Sweep;
 use crate::filter::ShardId;
-use crate::plan::model::ExploreSpec;
 use crate::recording::{RunInputs, SnapshotFile, image_digest};
 
 /// The subdirectory of an output directory with everything that `merge` reads.
@@ -102,7 +103,7 @@ impl Sweep<'_> {
             plan: &compiled.plan,
             origins: &compiled.origins,
             images: self.images,
-            tape: &crate::run::tape(&compiled.plan, self.seeds[0]),
+            tape: &chaosrun_simulator::run::tape(&compiled.plan, self.seeds[0]),
         };
         let mut start = SnapshotFile::at_power_on(inputs, &self.selected.hash);
         self.bundler.embed(&mut start.recording);

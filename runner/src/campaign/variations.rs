@@ -4,17 +4,18 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::fault::FaultVariations;
+use chaosrun_outcome::outcome::exercise::ExerciseAccount;
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::time::counted;
+use chaosrun_outcome::outcome::{RunEvent, RunEventKind};
+use chaosrun_simulator::run::RunOutcome;
+
 use super::exercise::has_struck;
 use super::sweep::Sweep;
-use crate::artifact::node_image::NodeImage;
 use crate::explore::reproducer::{Reproducer, ScheduledFault, regression_text};
-use crate::outcome::exercise::ExerciseAccount;
-use crate::outcome::model::Verdict;
-use crate::outcome::time::counted;
-use crate::outcome::{RunEvent, RunEventKind};
-use crate::plan::Plan;
-use crate::plan::fault::FaultVariations;
-use crate::run::RunOutcome;
 
 /// Calibration gives up once fewer than one in this many variations have shown the bug.
 const RAREST_ODDS: u64 = 60;

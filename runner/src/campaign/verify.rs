@@ -1,6 +1,10 @@
 //! The determinism check: runs a scenario several times with one seed and compares the outcomes.
 
-use chaosrun_simulator::internal::execute_runs;
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::runs::execute_runs;
+use chaosrun_simulator::executor::{ClusterSpec, RunExecutor, RunRequest, TaskError};
+use chaosrun_simulator::replay::compare::difference;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -11,10 +15,6 @@ use super::host::{divergence_help, uses_kvm};
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::remote::{Dispatcher, WorkerFleet};
 use super::scenario::SelectedScenario;
-use crate::executor::{ClusterSpec, RunExecutor, RunRequest, TaskError};
-use crate::plan::Plan;
-use crate::replay::compare::difference;
-use crate::run::{RunEndReason, RunOutcome};
 
 /// The runs differ or cannot be compared.
 #[derive(Debug, Error, Diagnostic)]
@@ -86,7 +86,7 @@ impl Campaign {
         for (scenario, images) in scenarios.iter().zip(&images) {
             let plan = scenario.plan();
             let seed = options.seed.unwrap_or(plan.run.seed_first);
-            let tape = crate::run::tape(plan, seed);
+            let tape = chaosrun_simulator::run::tape(plan, seed);
             let spec = ClusterSpec {
                 plan,
                 images,

@@ -2,6 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_language::scenario::diag::{DiagFormat, render};
+use chaosrun_simulator::executor::RunTask;
+use chaosrun_simulator::run::RunOutcome;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -9,14 +14,9 @@ use super::bundler::ImageBundler;
 use super::edited_scenario::EditedScenario;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::{CampaignEvent, CheckedFile, OpenRecording};
-use crate::artifact::node_image::NodeImage;
 use crate::debug::faults::{RecordedFault, SOURCE_NAME};
 use crate::debug::whatif::{RejectedChange, RunChanges};
-use crate::executor::RunTask;
-use crate::plan::PlanOrigins;
 use crate::recording::{self, Recording, RecordingFileError, RunInputs};
-use crate::run::RunOutcome;
-use crate::scenario::diag::{DiagFormat, render};
 
 #[derive(Debug, Error, Diagnostic)]
 #[error("cannot write `{}`", path.display())]

@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use super::progress::say;
-use super::{Exit, Failure, OrExit, interrupt};
-use crate::artifact::internal::write_bundle;
-use crate::artifact::{
+use chaosrun_artifact::guest::bundle::write_bundle;
+use chaosrun_artifact::{
     ArtifactProgress, ArtifactStore, BootSnapshotStore, CacheUsage, DiskCache, KernelArtifact,
 };
+use chaosrun_outcome::outcome::text::shell_line;
+
+use super::progress::say;
+use super::{Exit, Failure, OrExit, interrupt};
 use crate::boot::class_of_artifact;
-use crate::outcome::text::shell_line;
 
 /// List, build or remove cached kernels and other artifacts.
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_outcome::outcome::time::seconds_nanos;
 use chaosrun_vmm::machine::{MachineStop, StateHash};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -19,7 +20,6 @@ use crate::boot::{
 };
 use crate::campaign::{BootMode, CampaignOptions};
 use crate::export::ExportKind;
-use crate::outcome::time::seconds_nanos;
 use crate::recording::MachineSnapshot;
 
 /// Boot a single machine and print its console.

@@ -7,7 +7,14 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use chaosrun_artifact::internal::Heartbeat;
+use chaosrun_artifact::ArtifactProgress;
+use chaosrun_artifact::heartbeat::Heartbeat;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_outcome::outcome::time::{counted, human_duration, seconds_millis};
+use chaosrun_simulator::executor::TaskError;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome, RunProgress};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::common::SandboxArgs;
@@ -16,14 +23,7 @@ use super::diagnostics::MessageArgs;
 use super::progress::{say, show};
 use super::searching::SearchDisplay;
 use super::{Exit, interrupt, print};
-use crate::artifact::ArtifactProgress;
 use crate::campaign::{Campaign, CampaignEvent, CampaignOptions};
-use crate::executor::TaskError;
-use crate::outcome::model::Verdict;
-use crate::outcome::text::short_line;
-use crate::outcome::time::{counted, human_duration, seconds_millis};
-use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// The length of a run's progress bar, in steps.
 const BAR_STEPS: u64 = 1000;

@@ -1,6 +1,13 @@
 //! The `chaosrun causes` command: runs the analyses of [`crate::debug::causes`] on a recording and prints
 //! their results.
 
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_outcome::outcome::time::{counted, seconds_micros, seconds_millis};
+use chaosrun_simulator::executor::{ExecutorError, RunExecutor, TaskError};
+use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::injector::fault_to_kdl;
 use miette::Diagnostic;
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -14,13 +21,6 @@ use crate::campaign::{CampaignError, ErrorClass, OpenRecording};
 use crate::debug::causes::{
     AblatedFault, CauseQuery, FailureCurve, FaultAblation, failure_curve, render,
 };
-use crate::executor::{ExecutorError, RunExecutor, TaskError};
-use crate::outcome::text::short_line;
-use crate::outcome::time::{counted, seconds_micros, seconds_millis};
-use crate::property::CheckResult;
-use crate::report::terminal::TerminalStyle;
-use crate::run::RunOutcome;
-use crate::run::injector::fault_to_kdl;
 
 /// Find when a recorded failure became likely, and what it needs.
 ///

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use chaosrun_language::scenario::diag::DiagSeverity;
+
 use super::diagnostics::MessageArgs;
 use super::files::BuildArgs;
 use super::progress::say;
 use super::{Exit, Failure};
-use crate::scenario::diag::DiagSeverity;
 
 /// Validate scenarios without starting any guest.
 ///

@@ -3,12 +3,12 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use chaosrun_simulator::internal::{GuestWork, guest_costs};
+use chaosrun_outcome::outcome::text::line;
+use chaosrun_simulator::run::costs::{GuestWork, guest_costs};
 
 use super::progress::say;
 use super::site_progress::rough_time;
 use crate::campaign::clock::cpu_time;
-use crate::outcome::text::line;
 
 /// A command that takes less CPU time than this gets no advice.
 const SLOW: Duration = Duration::from_secs(60);

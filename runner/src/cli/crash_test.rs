@@ -5,6 +5,11 @@ use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_outcome::outcome::Finding;
+use chaosrun_outcome::outcome::cause::FailureCause;
+use chaosrun_outcome::outcome::finding::PROGRAM_OUTPUT;
+use chaosrun_outcome::outcome::summary::ExhaustiveSummary;
+use chaosrun_outcome::outcome::time::counted;
 use clap::builder::PossibleValuesParser;
 
 use super::common::SweepArgs;
@@ -18,11 +23,6 @@ use crate::crash_test::{
     disk_directory, outermost, with_disks_for,
 };
 use crate::input_dir::InputDir;
-use crate::outcome::Finding;
-use crate::outcome::cause::FailureCause;
-use crate::outcome::finding::PROGRAM_OUTPUT;
-use crate::outcome::summary::ExhaustiveSummary;
-use crate::outcome::time::counted;
 
 /// The limit on the programs that runs can add. Each may cost a restart.
 const MAX_HELPERS: usize = 64;

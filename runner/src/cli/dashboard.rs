@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
-use chaosrun_simulator::internal::lock;
+use chaosrun_simulator::executor::batch::lock;
 use miette::Diagnostic;
 use thiserror::Error;
 

@@ -4,6 +4,8 @@ use std::io::{BufRead, IsTerminal};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::node_image::GuestSymbols;
+use chaosrun_outcome::outcome::text::shell_line;
 use miette::Diagnostic;
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
@@ -15,11 +17,9 @@ use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::stdio::{print_colored, print_json};
 use super::{Exit, Failure, OrExit, interrupt, print, terminal_width};
-use crate::artifact::node_image::GuestSymbols;
 use crate::campaign::OpenRecording;
 use crate::debug::session::{DebugError, DebugOutput, DebugSession};
 use crate::export::ExportKind;
-use crate::outcome::text::shell_line;
 
 /// Step through a recording forwards and backwards, or attach gdb.
 ///

@@ -2,13 +2,13 @@
 
 use std::io::{IsTerminal, Write};
 
+use chaosrun_language::scenario::diag::{DiagFormat, render};
+use chaosrun_outcome::outcome::text::{inert, inert_colored};
 use clap::ValueEnum;
 
 use super::color::ColorChoice;
 use super::stdio::{print_annotations, write_unfiltered};
 use crate::campaign::CheckedFile;
-use crate::outcome::text::{inert, inert_colored};
-use crate::scenario::diag::{DiagFormat, render};
 
 /// The output format of diagnostics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

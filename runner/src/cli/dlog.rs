@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use chaosrun_outcome::outcome::text::inert;
 use chaosrun_vmm::dlog::{self, DlogError, DlogIgnore, DlogReader, DlogStats};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
 use crate::debug::dlog_diff;
-use crate::outcome::text::inert;
 
 /// Print and compare determinism logs.
 #[derive(Debug, clap::Args)]

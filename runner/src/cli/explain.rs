@@ -2,13 +2,13 @@
 //!
 //! The language crate explains the codes of scenarios. The tables in the submodules explain all others.
 
+use chaosrun_language::scenario::codes::{self, DiagCode};
+use chaosrun_language::scenario::suggest::nearest;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::diagnostics::write;
 use super::{Exit, Failure};
-use crate::scenario::codes::{self, DiagCode};
-use crate::scenario::suggest::nearest;
 
 /// Defines a table from entries of the form `"id", "title", "cause", "what to do";`.
 macro_rules! codes {

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_language::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 use clap::builder::PossibleValuesParser;
 
 use super::engines::KvmArgs;
@@ -12,7 +13,6 @@ use super::{Exit, Failure, units};
 use crate::campaign::{ResumeOptions, RunOptions, SearchOptions};
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::islands::MAX_ISLANDS;
-use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
 /// Ten years.
 const NO_WALL_LIMIT_NS: u64 = 10 * 365 * 24 * 3600 * 1_000_000_000;

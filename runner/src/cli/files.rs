@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+
 use super::Failure;
 use crate::campaign::CheckedFile;
 use crate::campaign::check::{CheckOptions, check_files};
 use crate::campaign::files::find;
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// The option of every command that loads scenarios.
 #[derive(Debug, Clone, Copy, clap::Args)]

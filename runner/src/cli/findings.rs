@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::DEFAULT_OUTPUT_DIR;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_outcome::outcome::time::counted;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::{Exit, Failure, OrExit, print};
-use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::campaign::output::findings::{ListedFinding, list_findings};
 use crate::campaign::{FindingsStore, StoredFinding};
-use crate::outcome::text::short_line;
-use crate::outcome::time::counted;
 
 /// List the findings of a run, a search or a findings store.
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::scenario::diag::{DiagSeverity, Diags};
+use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap, read};
+use chaosrun_language::scenario::{codes, kdl, toml, toml_format};
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -10,10 +14,6 @@ use super::progress::say;
 use super::{Exit, Failure};
 use crate::campaign::CheckedFile;
 use crate::campaign::files::find;
-use crate::outcome::text::{path_argument, shell_line};
-use crate::scenario::diag::{DiagSeverity, Diags};
-use crate::scenario::source::{ScenarioSyntax, SourceMap, read};
-use crate::scenario::{codes, kdl, toml, toml_format};
 
 /// Format scenario files in place.
 ///
@@ -120,7 +120,9 @@ fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
                         _ => codes::KDL_SYNTAX,
                     };
                     let message = format!("cannot format `{name}`");
-                    diags.push(crate::scenario::diag::Diag::error(code, message));
+                    diags.push(chaosrun_language::scenario::diag::Diag::error(
+                        code, message,
+                    ));
                 }
                 _ => {}
             }

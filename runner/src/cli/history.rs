@@ -2,6 +2,12 @@
 
 use std::path::PathBuf;
 
+use chaosrun_checkers::property::history_file::{HistoryFile, HistoryFileError};
+use chaosrun_judge::report::terminal;
+use chaosrun_language::plan::history::{CheckedModel, HistoryCheck, ToleratedAnomaly};
+use chaosrun_language::plan::property::ConsistencyLevel;
+use chaosrun_language::scenario::vocab::{HISTORY_MODELS, ISOLATION_LEVELS, TOLERATED_ANOMALIES};
+use chaosrun_outcome::outcome::Verdict;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use miette::Diagnostic;
 use serde::de::DeserializeOwned;
@@ -9,12 +15,6 @@ use thiserror::Error;
 
 use super::color::ColorChoice;
 use super::{Exit, Failure, OrExit, outputs, stdio};
-use crate::outcome::Verdict;
-use crate::plan::history::{CheckedModel, HistoryCheck, ToleratedAnomaly};
-use crate::plan::property::ConsistencyLevel;
-use crate::property::history_file::{HistoryFile, HistoryFileError};
-use crate::report::terminal;
-use crate::scenario::vocab::{HISTORY_MODELS, ISOLATION_LEVELS, TOLERATED_ANOMALIES};
 
 /// Check a history of client operations from a file.
 #[derive(Debug, clap::Args)]

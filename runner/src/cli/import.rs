@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use chaosrun_language::scenario::block::{FieldValue, ScenarioBlock};
+use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap};
+use chaosrun_language::scenario::vocab::ValueType;
+use chaosrun_language::scenario::{self, load, load_confined};
+
 use super::diagnostics::MessageArgs;
 use super::files::BuildArgs;
 use super::{Exit, Failure, print};
 use crate::campaign::CheckedFile;
-use crate::scenario::block::{FieldValue, ScenarioBlock};
-use crate::scenario::source::{ScenarioSyntax, SourceMap};
-use crate::scenario::vocab::ValueType;
-use crate::scenario::{self, load, load_confined};
 
 /// Print the scenario that is equivalent to a Compose file.
 ///

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
+use chaosrun_artifact::end_programs;
+
 use super::Exit;
 use super::progress::say;
-use crate::artifact::end_programs;
 use crate::campaign::clock::now;
 
 /// Signals within this interval count as one, because `timeout` signals first the process and then

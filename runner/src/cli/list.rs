@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::scenario::diag::{DiagFormat, render};
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::counted;
 use serde::Serialize;
 
 use super::diagnostics::write;
@@ -9,9 +12,6 @@ use super::files::BuildArgs;
 use super::{Exit, Failure, OrExit, print};
 use crate::campaign::CheckedFile;
 use crate::filter::{FilterSubject, SelectionArgs};
-use crate::outcome::text;
-use crate::outcome::time::counted;
-use crate::scenario::diag::{DiagFormat, render};
 
 /// The output formats of `chaosrun list`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -139,10 +139,10 @@ fn print_diagnostics(checked: &CheckedFile) -> bool {
         std::io::stderr(),
         &render(&checked.sources, &checked.diags, rendering),
     );
-    checked.count(crate::scenario::diag::DiagSeverity::Error) > 0
+    checked.count(chaosrun_language::scenario::diag::DiagSeverity::Error) > 0
 }
 
-fn listed(file: &Path, plan: &crate::plan::Plan) -> ListedScenario {
+fn listed(file: &Path, plan: &chaosrun_language::plan::Plan) -> ListedScenario {
     let subject = FilterSubject::of_plan(plan);
     ListedScenario {
         name: subject.scenario,

@@ -3,21 +3,21 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use chaosrun_artifact::internal::{lock_cached, lock_newest};
+use chaosrun_artifact::lock::{lock_cached, lock_newest};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_judge::report::write::replace_file;
+use chaosrun_language::plan::lock::{LockSubject, ScenarioLock};
+use chaosrun_language::scenario::diag::DiagSeverity;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 
 use super::diagnostics::MessageArgs;
 use super::files::BuildArgs;
 use super::progress::say;
 use super::{Exit, Failure, OrExit};
-use crate::artifact::{ArtifactProgress, ArtifactStore};
 use crate::campaign::CheckedFile;
 use crate::campaign::check::{CheckOptions, check_files, lock};
 use crate::campaign::files::find;
 use crate::campaign::output::writing;
-use crate::plan::lock::{LockSubject, ScenarioLock};
-use crate::report::write::replace_file;
-use crate::scenario::diag::DiagSeverity;
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Lock the versions of scenarios' Debian kernels and packages.
 ///

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use chaosrun_language::scenario::wording::clipped;
 use miette::Diagnostic;
 use thiserror::Error;
 use tracing::level_filters::LevelFilter;
@@ -13,7 +14,6 @@ use tracing_subscriber::fmt::time::uptime;
 use tracing_subscriber::layer::SubscriberExt;
 
 use super::progress::say;
-use crate::scenario::wording::clipped;
 
 const VARIABLE: &str = "CHAOSRUN_LOG";
 /// The prefix of the module paths in all of chaosrun's crates.

@@ -4,13 +4,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_language::plan::lock::ScenarioLock;
+
 use super::common::CampaignArgs;
 use super::engines::KvmArgs;
 use super::progress::say;
 use super::{Exit, Failure, units};
 use crate::campaign::{CampaignOptions, MinimizeOptions};
 use crate::export::ExportKind;
-use crate::plan::lock::ScenarioLock;
 
 /// Reduce a recorded failure to the faults that it needs.
 ///

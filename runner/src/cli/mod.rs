@@ -81,10 +81,12 @@ mod worker;
 
 pub use exit::{Exit, Failure, OrExit};
 
-use crate::campaign::files::is_directory;
-use crate::scenario::source::is_loadable;
-use crate::{crash_report, export};
+use chaosrun_language::scenario::source::is_loadable;
+use chaosrun_simulator::crash_report;
 use stdio::print;
+
+use crate::campaign::files::is_directory;
+use crate::export;
 
 /// The version. Release packages set `CHAOSRUN_COMMIT` at build time to append their commit.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_COMMIT") {
@@ -277,7 +279,7 @@ fn default_args<A: clap::Args>() -> A {
 
 /// Kills child processes and exits, for a panic that cannot unwind.
 fn exit_at_once() -> ! {
-    crate::artifact::end_programs();
+    chaosrun_artifact::end_programs();
     std::process::exit(Exit::Internal as i32)
 }
 

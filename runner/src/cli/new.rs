@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
+
 use super::{Exit, Failure, OrExit, print};
-use crate::outcome::text::{path_argument, shell_line};
 use crate::starter::{self, StarterLanguage};
 
 /// Create a starter project with a scenario and a bug to find.

@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use chaosrun_judge::outcome::ReportDocument;
 use chaosrun_judge::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions};
 use chaosrun_judge::report::terminal::TerminalStyle;
 use chaosrun_judge::report::write::{ReportTargets, ReportWriteError};
 use chaosrun_judge::report::{ctrf, github, json, junit};
+use chaosrun_outcome::outcome::ReportDocument;
 
 use super::color::ColorChoice;
 use crate::export::{ExportKind, ExportedFiles, is_stdout};
@@ -152,9 +152,10 @@ pub fn style(
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_outcome::outcome::model::ErrorCause;
+    use chaosrun_outcome::outcome::{RunInfo, RunReport, ToolError};
+
     use super::*;
-    use chaosrun_judge::outcome::model::ErrorCause;
-    use chaosrun_judge::outcome::{RunInfo, RunReport, ToolError};
 
     /// A document for a scenario that could not be run.
     fn document() -> ReportDocument {

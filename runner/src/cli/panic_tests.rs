@@ -6,11 +6,11 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use chaosrun_simulator::crash_report::{ActiveRunGuard, install};
 use tempfile::TempDir;
 
 use super::{Exit, guarded};
 use crate::allocator::ReserveAllocator;
-use crate::crash_report::{ActiveRunGuard, install};
 
 /// The allocator of the `chaosrun` binary, which records the failures that the abort handler reports.
 #[global_allocator]

@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
+use chaosrun_language::plan::canonical;
+use chaosrun_language::scenario::diag::DiagSeverity;
+
 use super::diagnostics::{MessageArgs, write};
 use super::files::BuildArgs;
 use super::progress::say;
 use super::stdio::write_exact;
 use super::{Exit, Failure};
 use crate::campaign::CheckedFile;
-use crate::plan::canonical;
-use crate::scenario::diag::DiagSeverity;
 
 /// Show the plan that a scenario compiles to.
 ///

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use indicatif::MultiProgress;
 
 pub(super) use crate::campaign::clock::now;
-use crate::outcome::text::inert;
+use chaosrun_outcome::outcome::text::inert;
 
 /// The progress bars that are currently on the terminal.
 static SCREEN: Mutex<Option<MultiProgress>> = Mutex::new(None);

@@ -1,6 +1,11 @@
 //! `chaosrun events RECORDING`: replays a recording and prints its events.
 
-use chaosrun_simulator::internal::is_shortage;
+use chaosrun_judge::report::terminal;
+use chaosrun_language::scenario::scalar;
+use chaosrun_outcome::outcome::event::RunEvent;
+use chaosrun_outcome::outcome::time::{counted, human_duration};
+use chaosrun_simulator::host_memory::monitor::is_shortage;
+use chaosrun_simulator::run::RunEndReason;
 
 use super::color::ColorChoice;
 use super::outputs::style;
@@ -8,11 +13,6 @@ use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, print, terminal_width};
 use crate::campaign::recording::run_label;
-use crate::outcome::event::RunEvent;
-use crate::outcome::time::{counted, human_duration};
-use crate::report::terminal;
-use crate::run::RunEndReason;
-use crate::scenario::scalar;
 
 /// Print the events of a recorded run.
 ///

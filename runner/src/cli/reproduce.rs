@@ -3,13 +3,14 @@
 
 use std::path::PathBuf;
 
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::text::{self, short_line};
+use chaosrun_outcome::outcome::time::{counted, human_duration};
+
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, print};
 use crate::campaign::Reproduction;
 use crate::campaign::recording::{self, run_label};
-use crate::outcome::model::Verdict;
-use crate::outcome::text::{self, short_line};
-use crate::outcome::time::{counted, human_duration};
 use crate::recording::Recording;
 
 /// Replay a failure exactly, with the programs that were recorded.

@@ -4,6 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_judge::report::terminal;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+use chaosrun_outcome::outcome::model::{ReportDocument, ReportExitStatus};
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
+
 use super::common::SweepArgs;
 use super::diagnostics::MessageArgs;
 use super::engines::KvmArgs;
@@ -17,10 +22,6 @@ use crate::campaign::{
     Campaign, CampaignOptions, RunOptions, RunResults, SeedChoice, SelectedScenario,
 };
 use crate::filter::SelectionArgs;
-use crate::outcome::model::{ReportDocument, ReportExitStatus};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::report::terminal;
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Run scenarios, check their properties and write reports.
 #[derive(Debug, clap::Args)]

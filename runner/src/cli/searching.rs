@@ -5,7 +5,10 @@ use std::io::IsTerminal;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use chaosrun_artifact::internal::Heartbeat;
+use chaosrun_artifact::heartbeat::Heartbeat;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line, short_line};
+use chaosrun_outcome::outcome::time::{counted, thousands};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::progress::{now, say, show};
@@ -13,9 +16,6 @@ use super::site_progress::{SiteProgress, rough_time, time_at_pace};
 use crate::campaign::SearchEvent;
 use crate::campaign::clock::cpu_time;
 use crate::explore::search::Search;
-use crate::outcome::text::{path_argument, shell_line, short_line};
-use crate::outcome::time::{counted, thousands};
-use crate::plan::Plan;
 
 /// Prints [`SearchEvent`]s to stderr.
 #[derive(Default)]

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use chaosrun_language::plan::model::SearchTechnique;
+use chaosrun_outcome::outcome::time::{counted, thousands};
+
 use crate::explore::search::Search;
-use crate::outcome::time::{counted, thousands};
-use crate::plan::model::SearchTechnique;
 
 /// How many of some things have been tried.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::scenario::source::is_loadable;
+use chaosrun_outcome::outcome::time::human_duration;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -15,9 +17,7 @@ use crate::campaign::snapshot::{read, read_machine, reject_machine_snapshot};
 use crate::campaign::{CampaignOptions, SnapshotOutcome};
 use crate::export::ExportKind;
 use crate::filter::SelectionArgs;
-use crate::outcome::time::human_duration;
 use crate::recording::MachineSnapshot;
-use crate::scenario::source::is_loadable;
 
 /// Save a run to a snapshot file, which `chaosrun run --snapshot` resumes.
 #[derive(Debug, clap::Args)]

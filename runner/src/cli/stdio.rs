@@ -6,10 +6,10 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use chaosrun_outcome::outcome::text::{self, inert, inert_colored};
 use miette::{GraphicalReportHandler, GraphicalTheme, MietteHandlerOpts, Report, ReportHandler};
 
 use super::progress::{say, write_above_bars};
-use crate::outcome::text::{self, inert, inert_colored};
 
 /// Prints text or JSON to stdout.
 pub(super) fn print(text: &str) {

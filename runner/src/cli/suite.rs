@@ -4,18 +4,18 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::NodeBuilder;
+use chaosrun_artifact::DEFAULT_OUTPUT_DIR;
+use chaosrun_language::scenario::load_found;
+use chaosrun_simulator::kdl_writer::NodeBuilder;
 use clap::ValueEnum;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
-use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::boot::MachineEngine;
 use crate::campaign::kept_scenario::OPTIONS_HEADER;
 use crate::explore::reproducer::relative_path;
 use crate::input_dir::{InputDir, input_name};
-use crate::scenario::load_found;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SuiteArgs {

@@ -9,11 +9,11 @@ use chaosrun_kvm_trace::{
     KvmEventFilter, KvmKindFilter, KvmRecordOptions, KvmTraceEnd, KvmTraceError, KvmTraceReader,
     KvmTraceStats, KvmTraceTarget, KvmVerdict, compare, export_perfetto, kind_names, record,
 };
+use chaosrun_outcome::outcome::text::inert;
 use clap::builder::PossibleValuesParser;
 
 use super::progress::say;
 use super::{Exit, Failure, interrupt, print, units};
-use crate::outcome::text::inert;
 
 /// Record and compare the host's KVM events with eBPF.
 #[derive(Debug, clap::Args)]

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use chaosrun_judge::report::sources::GuestSourceReader;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
 use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, print};
-use crate::report::sources::GuestSourceReader;
 
 /// Write a bug report for a recorded failure.
 #[derive(Debug, clap::Args)]

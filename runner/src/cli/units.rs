@@ -1,9 +1,8 @@
 //! Value parsers for command-line options: durations and sizes, written as in scenarios, and
 //! vCPU scheduling.
 
+use chaosrun_language::scenario::scalar::{self, ScalarError, ScalarErrorKind};
 use chaosrun_vmm::machine::Interleaving;
-
-use crate::scenario::scalar::{self, ScalarError, ScalarErrorKind};
 
 /// The longest duration of the scenario language, about 292 years, in nanoseconds.
 const DURATION_MAX: u64 = i64::MAX.unsigned_abs();

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use chaosrun_language::plan::artifacts::KERNELS;
+use chaosrun_language::scenario::source::is_loadable;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 use chaosrun_vmm::machine::MachineStop;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -17,9 +20,6 @@ use crate::boot::{self, KernelRun, MachineEnd, MachineLimits};
 use crate::campaign::files::is_directory;
 use crate::campaign::{BootMode, CampaignOptions, SeedChoice, Verification, VerifyOptions};
 use crate::filter::SelectionArgs;
-use crate::plan::artifacts::KERNELS;
-use crate::scenario::source::is_loadable;
-use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Check that a scenario or a kernel runs deterministically.
 ///

@@ -2,6 +2,10 @@
 
 use std::path::PathBuf;
 
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::time::seconds_micros;
+use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::injector::fault_to_kdl;
 use serde_json::json;
 
 use super::recorded::RecordingArgs;
@@ -12,10 +16,6 @@ use crate::debug::divergence::EventDivergence;
 use crate::debug::faults::RecordedFault;
 use crate::debug::whatif::{ReseedScope, RunChanges, verdict_changes};
 use crate::export::ExportKind;
-use crate::outcome::model::Verdict;
-use crate::outcome::time::seconds_micros;
-use crate::run::RunOutcome;
-use crate::run::injector::fault_to_kdl;
 
 /// The maximum number of rows in the comparison.
 const MAX_LINES: usize = 40;

@@ -3,12 +3,13 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use chaosrun_outcome::outcome::time::counted;
+
 use super::common::SandboxArgs;
 use super::progress::say;
 use super::remote::ServerAuthArgs;
 use super::{Exit, Failure, campaign, units};
 use crate::campaign::{CampaignOptions, WorkOptions};
-use crate::outcome::time::counted;
 
 /// Run the jobs of searches and sweeps that were started with `--on`.
 ///

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
-use chaosrun_simulator::internal::HOST_FILES_VARIABLE;
+use chaosrun_simulator::run::outside_changes::host_files::HOST_FILES_VARIABLE;
 
 use super::root::{StagedRoot, start_of};
 use super::words::{self, SEPARATORS, ShellWord, quoted};

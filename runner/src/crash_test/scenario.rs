@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use chaosrun_simulator::internal::NodeBuilder;
+use chaosrun_language::scenario::units::duration;
+use chaosrun_simulator::kdl_writer::NodeBuilder;
 
 use super::programs::StagedPrograms;
 use super::{CrashTest, ProgramSource, TestedProgram};
-use crate::scenario::units::duration;
 
 /// The guest's directory with the host's programs. It is their root, so that no library of the node's own
 /// programs is replaced.

@@ -13,6 +13,3 @@ pub use status::WatchedDir;
 
 /// The file in which a coordinator describes its workers.
 pub(crate) const WORKERS_FILE: &str = "workers.json";
-
-#[doc(hidden)]
-pub use crate::compat::dashboard::*;

@@ -5,12 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use chaosrun_outcome::outcome::Verdict;
 use serde::{Deserialize, Serialize};
-
-use crate::outcome::Verdict;
-
-#[doc(hidden)]
-pub use crate::compat::dashboard_runs::*;
 
 /// The name of the file in a scenario's output directory.
 pub const PROGRESS_FILE: &str = "progress.jsonl";

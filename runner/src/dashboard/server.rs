@@ -15,12 +15,12 @@ use axum::middleware::{self, Next};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
+use chaosrun_judge::report::html::live;
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 
 use super::status::WatchedDir;
-use crate::report::html::live;
 
 /// The interval at which the output directory is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

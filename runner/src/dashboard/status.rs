@@ -5,17 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use chaosrun_judge::report::html::live;
+use chaosrun_outcome::outcome::finding::Finding;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use serde_json::{Value, json};
 
+use super::runs::{self, SweepEntry, SweepHeader};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::search::PropertyViolations;
 use crate::explore::summary::summary;
-use crate::outcome::finding::Finding;
-use crate::outcome::text::{path_argument, shell_line};
 use crate::recording::read_bounded;
-use crate::report::html::live;
-
-use super::runs::{self, SweepEntry, SweepHeader};
 
 /// The maximum number of findings whose details are loaded.
 const FINDINGS_MAX: usize = 50;

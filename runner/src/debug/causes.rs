@@ -8,23 +8,20 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use chaosrun_simulator::internal::execute_runs;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::event::RunEvent;
+use chaosrun_outcome::outcome::time::seconds_millis;
+use chaosrun_simulator::executor::runs::execute_runs;
+use chaosrun_simulator::executor::{
+    BatchObserver, BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep,
+    RunRequest, SegmentTape, StopCheck, execute_all,
+};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::faults::RecordedFault;
 use super::root_cause::{self, BranchPoint, RootCause, SearchWindow};
-use crate::executor::{
-    BatchObserver, BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep,
-    RunRequest, SegmentTape, StopCheck, execute_all,
-};
 use crate::explore::strategy::Strategy;
-use crate::outcome::event::RunEvent;
-use crate::outcome::time::seconds_millis;
-use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome};
-
-#[doc(hidden)]
-pub use crate::compat::debug_causes::*;
 
 /// The number of evenly spaced snapshots sampled first.
 const INITIAL_POINTS: u64 = 8;
@@ -62,7 +59,7 @@ pub struct CurvePoint {
     pub failed: u64,
     /// The number of conclusive runs.
     pub runs: u64,
-    /// The number of runs that were [not fully checked](crate::run::BranchOutcome::unjudged), and
+    /// The number of runs that were [not fully checked](chaosrun_simulator::run::BranchOutcome::unjudged), and
     /// so may have violated it unnoticed.
     pub unjudged: u64,
 }

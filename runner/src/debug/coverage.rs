@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use chaosrun_outcome::outcome::text;
 use chaosrun_vmm::machine::{MachineProbe, ProbedSlice};
 use iced_x86::{Decoder, DecoderOptions};
 use object::{Object, ObjectSymbol, SymbolKind};
 use serde::Serialize;
 
 use super::session::{SymbolizedElf, demangled, source_path};
-use crate::outcome::text;
 
 const PAGE: usize = 4096;
 /// The number of functions that the summary lists.
@@ -30,7 +30,7 @@ pub(crate) struct ExecutedCode {
 fn code_pages(program: &[u8]) -> Vec<(u64, Vec<u8>)> {
     let padded =
         |(address, page): (u64, &[u8])| (address, [page, &[0; PAGE][page.len()..]].concat());
-    chaosrun_artifact::internal::code_pages(program)
+    chaosrun_artifact::node_image::programs::code_pages(program)
         .into_iter()
         .map(padded)
         .collect()

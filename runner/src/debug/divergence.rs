@@ -1,7 +1,7 @@
 //! Finds where the event logs of two runs diverge, and renders them side by side from that point.
 
-use crate::outcome::event::RunEvent;
-use crate::outcome::{text, time};
+use chaosrun_outcome::outcome::event::RunEvent;
+use chaosrun_outcome::outcome::{text, time};
 
 /// The number of common events shown before the divergence.
 const CONTEXT_EVENTS: usize = 3;
@@ -133,8 +133,9 @@ impl<'a> EventDivergence<'a> {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_outcome::outcome::event::RunEventKind;
+
     use super::*;
-    use crate::outcome::event::RunEventKind;
 
     fn events(lines: &[(u64, &str)]) -> Vec<RunEvent> {
         let event = |(seq, (ms, line)): (u64, &(u64, &str))| {

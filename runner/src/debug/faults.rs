@@ -3,21 +3,19 @@
 
 use std::path::Path;
 
-use chaosrun_simulator::internal::NodeBuilder;
+use chaosrun_language::plan::fault::FaultPlan;
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile};
+use chaosrun_language::scenario::diag::Diags;
+use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::scenario::units::{duration, size};
+use chaosrun_language::scenario::{LoadedFile, kdl, load_text};
+use chaosrun_outcome::outcome::event::RunEventKind;
+use chaosrun_simulator::kdl_writer::NodeBuilder;
+use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::injector::occurrence_stream;
 use chaosrun_vmm::tape::Tape;
 
 use crate::explore::reproducer::ScheduledFault;
-use crate::outcome::event::RunEventKind;
-use crate::plan::fault::FaultPlan;
-use crate::plan::{NameOnlyResolver, Plan, compile};
-use crate::run::RunOutcome;
-use crate::run::injector::occurrence_stream;
-use crate::scenario::diag::Diags;
-use crate::scenario::units::{duration, size};
-use crate::scenario::{LoadedFile, kdl, load_text, source::ScenarioSyntax};
-
-#[doc(hidden)]
-pub use crate::compat::debug_faults::*;
 
 /// The file name that diagnostics use for the text of an added fault.
 pub const SOURCE_NAME: &str = "the fault";

@@ -7,13 +7,9 @@ pub(crate) mod crash;
 pub mod divergence;
 pub(crate) mod dlog_diff;
 pub mod faults;
-#[doc(hidden)]
 pub mod fuzz;
 pub(crate) mod native;
 pub mod root_cause;
 pub mod session;
 pub mod triage;
 pub mod whatif;
-
-#[doc(hidden)]
-pub use crate::compat::debug::*;

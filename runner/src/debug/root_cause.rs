@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use chaosrun_judge::report::timeline::describe_frame;
+use chaosrun_outcome::outcome::time::{counted, seconds_micros, seconds_millis};
+use chaosrun_simulator::executor::{
+    BranchRequest, Executor, ExecutorError, PathStep, Segment, SegmentTape, StopCheck, execute_all,
+};
+use chaosrun_simulator::run::{DecisionKind, RandomDecision};
 use chaosrun_vmm::tape::Tape;
 use serde_json::{Value, json};
 
 use super::session::{DebugSession, Preemption};
-use crate::executor::{
-    BranchRequest, Executor, ExecutorError, PathStep, Segment, SegmentTape, StopCheck, execute_all,
-};
-use crate::outcome::time::{counted, seconds_micros, seconds_millis};
-use crate::report::timeline::describe_frame;
-use crate::run::{DecisionKind, RandomDecision};
 
 /// The number of groups in the first split, and in each later split of a group.
 const GROUPS: [usize; 2] = [32, 8];

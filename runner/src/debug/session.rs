@@ -33,21 +33,18 @@ mod vcpu;
 
 use std::collections::BTreeMap;
 
+use chaosrun_judge::report::faults::{FaultSpan, FaultSpans};
+use chaosrun_judge::report::terminal::{self, TerminalStyle};
+use chaosrun_judge::report::timeline::describe_frame;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::event::{RunEvent, RunEventKind};
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::{human_duration, seconds_nanos};
+use chaosrun_simulator::replay::ReplayTimeline;
+use chaosrun_simulator::run::{RunError, RunObserver, RunOutcome, RunSetup};
 use chaosrun_vmm::world::InFlightInfo;
 use clap::Parser;
-use serde_json::{Value, json};
-
-use crate::outcome::event::{RunEvent, RunEventKind};
-use crate::outcome::model::Verdict;
-use crate::outcome::text;
-use crate::outcome::time::{human_duration, seconds_nanos};
-use crate::plan::Plan;
-use crate::replay::ReplayTimeline;
-use crate::report::faults::{FaultSpan, FaultSpans};
-use crate::report::terminal::{self, TerminalStyle};
-use crate::report::timeline::describe_frame;
-use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
-
 use commands::{DebugCommand, PromptLine};
 pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;
@@ -57,12 +54,10 @@ pub(crate) use gdb::GdbStream;
 pub(crate) use native::StoreWorkload;
 pub use output::DebugOutput;
 pub(crate) use preemptions::Preemption;
+use serde_json::{Value, json};
 pub use stack::{StackFrame, format_stack};
 pub(crate) use sync_injector::SyncInjector;
 pub(crate) use untraced::UntracedChange;
-
-#[doc(hidden)]
-pub use crate::compat::debug_session::*;
 
 /// A debugger command failed.
 #[derive(Debug, thiserror::Error)]
@@ -115,7 +110,7 @@ impl<'a> DebugSession<'a> {
     /// Like [`new`](Self::new), but the session owns the lookup function, and `start` saves start-up.
     pub(crate) fn with_lookup(
         setup: RunSetup<'a>,
-        start: Option<crate::run::CachedStart>,
+        start: Option<chaosrun_simulator::run::CachedStart>,
         style: TerminalStyle,
         programs: OwnedLookup<'a>,
         watch: &mut dyn RunObserver,

@@ -2,16 +2,16 @@
 //!
 //! [`OpenRecording::what_if`](crate::campaign::OpenRecording::what_if) executes the two runs.
 
+use chaosrun_language::plan::model::ForkSpec;
+use chaosrun_language::scenario::LoadedFile;
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::run::RunOutcome;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::faults::{RecordedFault, add_fault};
-use crate::outcome::model::Verdict;
-use crate::outcome::time::human_duration;
-use crate::plan::model::ForkSpec;
 use crate::recording::Recording;
-use crate::run::RunOutcome;
-use crate::scenario::LoadedFile;
 
 /// The differences between a recorded run and its rerun. Start from the default and assign fields.
 ///

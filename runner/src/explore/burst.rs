@@ -8,21 +8,18 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::FaultCall;
+use chaosrun_language::plan::model::ForkSpec;
+use chaosrun_language::scenario::vocab::FaultKind;
+use chaosrun_outcome::outcome::event::{RunEvent, RunEventKind};
 use chaosrun_simulator::kdl_writer::entry_text;
+use chaosrun_simulator::run::BUILT_IN_EVENTS;
+use chaosrun_simulator::run::injector::calls::FaultCall;
+use chaosrun_simulator::run::injector::is_crash;
 use chaosrun_vmm::tape::Tape;
 
 use super::minimize::{BATCH_SIZE, BatchOutcome, CandidateTester, Minimized};
 use super::minimize_stats::MinimizePass;
 use super::reproducer::{Reproducer, ReproducerTrigger, ScheduledFault};
-use crate::outcome::event::{RunEvent, RunEventKind};
-use crate::plan::model::ForkSpec;
-use crate::run::BUILT_IN_EVENTS;
-use crate::run::injector::is_crash;
-use crate::scenario::vocab::FaultKind;
-
-#[doc(hidden)]
-pub use crate::compat::explore_burst::*;
 
 /// The maximum number of crashes in a burst.
 const MAX_CRASHES: usize = 3;
@@ -248,13 +245,14 @@ impl CrashBurst {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_language::plan::fault::{FaultTrigger, TriggerSignal};
+    use chaosrun_language::plan::model::ConsolePattern;
+    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+    use chaosrun_language::scenario::load_text;
+    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_outcome::outcome::event::InjectedFault;
+
     use super::*;
-    use crate::outcome::event::InjectedFault;
-    use crate::plan::fault::{FaultTrigger, TriggerSignal};
-    use crate::plan::model::ConsolePattern;
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::scenario::load_text;
-    use crate::scenario::source::ScenarioSyntax;
 
     #[test]
     fn a_burst_that_hits_a_narrow_window_replaces_many_faults() {

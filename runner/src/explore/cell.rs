@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use chaosrun_simulator::run::observed::{ObservedState, ObservedValue};
 use serde::{Deserialize, Serialize};
-
-use crate::run::observed::{ObservedState, ObservedValue};
 
 /// The initial limit on a name's distinct values, above which only ranks are compared.
 const MAX_DISTINCT_VALUES: usize = 64;

@@ -11,13 +11,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::write_atomically;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::ExploreSpec;
+use chaosrun_simulator::atomic_file::write_atomically;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::search::Search;
-use crate::plan::Plan;
-use crate::plan::model::ExploreSpec;
 
 /// The checkpoint's file name in a search's output directory.
 pub const FILE_NAME: &str = "checkpoint.json";
@@ -112,7 +112,7 @@ impl SearchCheckpoint {
         let file = CheckpointFile {
             format: FORMAT,
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
-            build_id: crate::run::build_id(),
+            build_id: chaosrun_simulator::run::build_id(),
             blake3: blake3::hash(state.get().as_bytes()).to_hex().to_string(),
             state,
         };
@@ -140,7 +140,7 @@ impl SearchCheckpoint {
         checkpoint.explore.validate()?;
         checkpoint.search.iter_mut().for_each(Search::migrate);
         checkpoint.search.iter().try_for_each(Search::validate)?;
-        if file.build_id != crate::run::build_id() {
+        if file.build_id != chaosrun_simulator::run::build_id() {
             // An unreleased machine model may differ between builds, and the search may continue regardless.
             checkpoint.forget_state_hashes();
         }
@@ -148,7 +148,6 @@ impl SearchCheckpoint {
     }
 
     /// Drops the snapshots' state hashes, because the machines or images may not be those that produced them.
-    #[doc(hidden)]
     pub fn forget_state_hashes(&mut self) {
         if let Some(search) = &mut self.search {
             search.tree.clear_state_hashes();
@@ -159,12 +158,12 @@ impl SearchCheckpoint {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use chaosrun_language::plan::default_explore;
+    use chaosrun_simulator::run::observed::ObservedState;
     use chaosrun_vmm::tape::Tape;
 
     use super::*;
     use crate::explore::search::SearchSettings;
-    use crate::plan::default_explore;
-    use crate::run::observed::ObservedState;
 
     pub(in crate::explore) fn checkpoint() -> SearchCheckpoint {
         let settings = SearchSettings {

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::{OrderedQueue, with_ordered_queue};
-
-use super::search::{BranchDetails, PlannedBranch, Search};
-use super::tree::{ROOT, SearchTree, TreeNodeId};
-use crate::executor::{
+use chaosrun_simulator::executor::ordered::{OrderedQueue, with_ordered_queue};
+use chaosrun_simulator::executor::{
     BranchRequest, BranchResult, CacheHint, Executor, ExecutorError, PathStep, Segment,
     SegmentTape, SnapshotId, StopCheck, TaskError,
 };
+
+use super::search::{BranchDetails, PlannedBranch, Search};
+use super::tree::{ROOT, SearchTree, TreeNodeId};
 
 /// A callback before the first round of a search, after each one, and after each new kind of failure. It
 /// returns the reason to stop, if any.
@@ -32,7 +32,6 @@ pub fn drive_search(
 }
 
 /// Like [`drive_search`], and calls `on_branch` after each branch.
-#[doc(hidden)]
 pub fn drive_observed(
     search: &mut Search,
     executor: &mut dyn Executor<BranchRequest>,

@@ -6,11 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::is_high_water_mark;
+use chaosrun_language::plan::model::SearchGoal;
+use chaosrun_simulator::run::observed::{ObservedState, ObservedValue, is_high_water_mark};
 use serde::{Deserialize, Serialize};
-
-use crate::plan::model::SearchGoal;
-use crate::run::observed::{ObservedState, ObservedValue};
 
 /// The number of buckets of remaining run time. Each bucket has half the time of the previous one,
 /// and holds one entry.
@@ -112,8 +110,9 @@ impl TimeLeft {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_language::plan::model::GoalDirection;
+
     use super::*;
-    use crate::plan::model::GoalDirection;
 
     fn observed(values: &[i64]) -> ObservedState {
         let mut observed = ObservedState::default();

@@ -12,21 +12,18 @@ mod spans;
 
 use std::collections::BTreeSet;
 
-use chaosrun_simulator::internal::{ENVIRONMENT, FaultCall};
+use chaosrun_language::plan::model::ForkSpec;
+use chaosrun_outcome::outcome::time::counted;
+use chaosrun_simulator::run::injector::calls::FaultCall;
+use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
 use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::minimize_stats::{MinimizePass, MinimizeStats};
 use super::reproducer::{Reproducer, ScheduledFault, has_source};
 use super::shrink::{plainer_triggers, shrink, with_roles};
-use crate::outcome::time::counted;
-use crate::plan::model::ForkSpec;
 
-#[doc(hidden)]
 pub use self::frugal::{minimize_frugally, single_fault_candidates};
-#[doc(hidden)]
 pub use self::spans::DenseLayout;
-#[doc(hidden)]
-pub use crate::compat::explore_minimize::*;
 
 /// Samples are drawn from this many of the last faults. Removals are retimed only with at most this
 /// many faults left.
@@ -70,7 +67,6 @@ pub struct Minimized {
 
 /// Whether a scenario's header has the [claim](Minimized::claim) of a complete minimization. Recordings of
 /// every release have that header, and no other sign of it.
-#[doc(hidden)]
 pub fn claims_minimality(scenario: &str) -> bool {
     let header = scenario.lines().map_while(|line| line.strip_prefix("//"));
     header
@@ -89,7 +85,6 @@ impl Minimized {
     }
 
     /// Whether a remaining fault waits for a call at this site of a signature.
-    #[doc(hidden)]
     pub fn needs_site(&self, site: &str) -> bool {
         let mut faults = self.difference.faults.iter().flatten();
         faults.any(|scheduled| {
@@ -99,14 +94,12 @@ impl Minimized {
 
     /// What the runs established, as a predicate whose subject is the failure:
     /// `needs 2 of 14 faults…`.
-    #[doc(hidden)]
     pub fn claim(&self) -> String {
         let left = self.difference.faults.as_ref().map_or(0, Vec::len);
         self.claim_about(left, &counted(self.faults_before as u64, "fault", "faults"))
     }
 
     /// Like [`Self::claim`], for `left` of `all`, which counts either faults or changed decisions.
-    #[doc(hidden)]
     pub fn claim_about(&self, left: usize, all: &str) -> String {
         let caveat = match &self.tried {
             _ if left == 0 => {
@@ -142,7 +135,6 @@ impl Minimized {
     /// `complete`: the earlier passes tried removals on schedules that were changed afterwards.
     ///
     /// The tester also returns whether one of the candidates gave no verdict.
-    #[doc(hidden)]
     pub fn confirm<E>(
         &mut self,
         mut reproduces: impl FnMut(&[Reproducer]) -> Result<(BatchOutcome, bool), E>,
@@ -206,7 +198,6 @@ pub fn minimize<E>(
 ///
 /// # Errors
 /// Returns the tester's error.
-#[doc(hidden)]
 pub fn minimize_timeline<E>(
     from: Reproducer,
     may_move: bool,

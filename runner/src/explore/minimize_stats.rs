@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::outcome::time::counted;
+use chaosrun_outcome::outcome::time::counted;
 
 /// The minimizer's passes, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,6 @@ impl MinimizeStats {
     }
 
     /// The number of runs in all passes.
-    #[doc(hidden)]
     pub fn total(&self) -> usize {
         self.runs.values().sum()
     }

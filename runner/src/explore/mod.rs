@@ -3,7 +3,7 @@
 //! The runs of a scenario form a tree. The search forks a snapshot, continues it for a short time with
 //! a mutated tape, checks the properties, and adds the resulting snapshot to its corpus if it reached
 //! something new. [`search`] makes these choices as a pure state machine, and [`driver`] connects it to an
-//! [executor](crate::executor). A failure is written as a scenario ([`reproducer`]) and reduced by
+//! [executor](chaosrun_simulator::executor). A failure is written as a scenario ([`reproducer`]) and reduced by
 //! [`minimize`].
 //!
 //! To run a complete search with findings and reports, use
@@ -24,9 +24,5 @@ pub mod strategy;
 pub mod summary;
 pub mod tree;
 
-#[doc(hidden)]
-pub use crate::compat::explore::*;
-
 /// The limit on rounds when time is the only one.
-#[doc(hidden)]
 pub const UNLIMITED_ROUNDS: u64 = 1_000_000_000;

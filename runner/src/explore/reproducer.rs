@@ -3,19 +3,20 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use chaosrun_simulator::internal::{ARM_AHEAD_NS, ENVIRONMENT, FaultCall, SEQUENCE};
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::fault::FaultVariations;
+use chaosrun_language::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
+use chaosrun_language::scenario::scalar::duration_range;
+use chaosrun_language::scenario::units::duration;
+use chaosrun_outcome::outcome::RunEvent;
+use chaosrun_outcome::outcome::event::{InjectedFault, RunEventKind};
 use chaosrun_simulator::kdl_writer::{self, NodeBuilder};
+use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::injector::calls::{ARM_AHEAD_NS, FaultCall};
+use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
+use chaosrun_simulator::run::injector::sequence::SEQUENCE;
 use chaosrun_vmm::trace::TRAP_STOP_NS;
 use kdl::KdlEntry;
-
-use crate::outcome::RunEvent;
-use crate::outcome::event::{InjectedFault, RunEventKind};
-use crate::plan::Plan;
-use crate::plan::fault::FaultVariations;
-use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
-use crate::run::RunOutcome;
-use crate::scenario::scalar::duration_range;
-use crate::scenario::units::duration;
 
 /// The default `wall-limit` of a run, in nanoseconds. A shorter limit is not copied to a
 /// reproducer, where it could only cut the failure short.
@@ -80,7 +81,6 @@ impl ScheduledFault {
     }
 
     /// Like [`Self::from_outcome`], for a run that was ready at `ready_ns`.
-    #[doc(hidden)]
     pub fn from_events(events: &[RunEvent], ready_ns: u64) -> Vec<Self> {
         let mut faults: Vec<Self> = Vec::new();
         for event in events {
@@ -221,13 +221,12 @@ impl Reproducer {
         self.forks.first().filter(|fork| fork.at_ns == 0)?.bursts
     }
 
-    #[doc(hidden)]
+    /// Whether the timeline has dense faults.
     pub fn is_dense(&self, plan: &Plan) -> bool {
         plan.faults.dense || self.forks.iter().any(|fork| fork.dense == Some(true))
     }
 
     /// When its forks begin the quiet period of a run of `plan`, at the latest.
-    #[doc(hidden)]
     pub fn latest_quiet_ns(&self, plan: &Plan) -> u64 {
         let dense = self.forks.iter().filter(|fork| fork.starts_dense_faults());
         let moved = dense.filter_map(|fork| Some(fork.at_ns.saturating_add(fork.quiet_after_ns?)));
@@ -236,7 +235,6 @@ impl Reproducer {
 
     /// Replaces the settings of a search with the faults that they produced. The length of the run changes so
     /// that its quiet period begins at `quiet_ns`.
-    #[doc(hidden)]
     pub fn with_explicit_faults(
         mut self,
         plan: &Plan,
@@ -279,7 +277,6 @@ pub fn scenario_text(
 }
 
 /// Like [`scenario_text`], with further seeds for the given number of `variations`.
-#[doc(hidden)]
 pub fn regression_text(
     name: &str,
     comment: &str,
@@ -351,7 +348,6 @@ pub fn regression_text(
 
 /// Adapts a text from [`scenario_text`] to a file in `dir` that is called `name` and includes `original`.
 /// Returns `None` if it is not such a text.
-#[doc(hidden)]
 pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<String> {
     let set_argument = |node: &mut kdl::KdlNode, value: &str| {
         let text = format!(
@@ -362,8 +358,8 @@ pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<S
         Some(())
     };
     // The language's parser limits nesting, and the library's does not.
-    let mut diags = crate::scenario::diag::Diags::default();
-    crate::scenario::kdl::parse(text, 0, &mut diags);
+    let mut diags = chaosrun_language::scenario::diag::Diags::default();
+    chaosrun_language::scenario::kdl::parse(text, 0, &mut diags);
     if diags.has_errors() {
         return None;
     }
@@ -472,7 +468,6 @@ fn run_node(
 }
 
 /// The path of `file` relative to `dir`, or `file` itself if either does not exist.
-#[doc(hidden)]
 pub fn relative_path(file: &Path, dir: &Path) -> PathBuf {
     let whole = |path: &Path| path.canonicalize().ok();
     let (Some(file), Some(dir)) = (whole(file), whole(dir)) else {

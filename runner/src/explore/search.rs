@@ -24,7 +24,13 @@ mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chaosrun_simulator::internal::TapePolicy;
+use chaosrun_checkers::property::ReachabilityTally;
+use chaosrun_language::plan::model::SearchTechnique;
+use chaosrun_outcome::outcome::summary::NetworkSummary;
+use chaosrun_simulator::executor::{AssertionCounts, BranchSummary};
+use chaosrun_simulator::run::PeakState;
+use chaosrun_simulator::run::observed::ObservedState;
+use chaosrun_simulator::run::tape_policy::TapePolicy;
 use chaosrun_vmm::tape::{StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
@@ -32,12 +38,6 @@ use super::goal::TimeLeft;
 use super::islands::IslandProgress;
 use super::strategy::StrategyBandit;
 use super::tree::{ROOT, SearchTree, TreeNodeId};
-use crate::executor::{AssertionCounts, BranchSummary};
-use crate::outcome::summary::NetworkSummary;
-use crate::plan::model::SearchTechnique;
-use crate::property::ReachabilityTally;
-use crate::run::PeakState;
-use crate::run::observed::ObservedState;
 pub(super) use branch::BranchDetails;
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
@@ -50,9 +50,6 @@ use recent::RecentBranches;
 use scheduler::{BranchYield, StageScheduler};
 pub use settings::SearchSettings;
 use stages::LongRun;
-
-#[doc(hidden)]
-pub use crate::compat::explore_search::*;
 
 /// The maximum number of witnesses stored for one violated property.
 const MAX_WITNESSES: usize = 3;
@@ -161,21 +158,17 @@ pub struct Search {
     draws: StreamState,
     #[serde(default)]
     failures: FailureLog,
-    /// The first timeline with each [route](crate::internal::OutsideChangeProbe::routes).
+    /// The first timeline with each [route](chaosrun_simulator::run::outside_changes::OutsideChangeProbe::routes).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub outside_routes: BTreeMap<u64, Witness>,
     /// Set if this search plans no branches itself, but combines the reports of islands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub islands: Option<IslandProgress>,
     /// The workers that gave wrong results after some of theirs had been admitted unchecked.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub suspects: BTreeSet<String>,
     /// The final state hash of the scenario's own run, if that has passed as a branch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub own_run_hash: Option<u64>,
 }
 
@@ -217,7 +210,7 @@ impl Search {
         )
     }
 
-    #[doc(hidden)]
+    /// A search that uses the techniques of `portfolio`.
     pub fn with_portfolio(
         settings: SearchSettings,
         portfolio: Portfolio,

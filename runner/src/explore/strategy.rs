@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::TapePolicy;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::fault::FaultTrigger;
+use chaosrun_language::plan::model::{ExploreMode, InterleaveSpec};
+use chaosrun_language::scenario::vocab::FaultKind;
+use chaosrun_simulator::run::injector::is_crash;
+use chaosrun_simulator::run::tape_policy::TapePolicy;
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
-
-use crate::plan::Plan;
-use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{ExploreMode, InterleaveSpec};
-use crate::run::injector::is_crash;
-use crate::scenario::vocab::FaultKind;
 
 /// A mutation strategy: which part of the tape a branch changes when it forks from a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,7 +77,6 @@ impl Strategy {
     }
 
     /// Returns a copy of `tape` with new seeds for this strategy's topics.
-    #[doc(hidden)]
     pub fn mutate(self, tape: &Tape, draws: &mut Stream) -> Tape {
         let mut changed = tape.clone();
         for topic in self.topics() {

@@ -1,14 +1,14 @@
 //! The conversion of a search's state to the `exploration` object of reports and the dashboard.
 
+use chaosrun_language::plan::model::{ExploreSpec, GoalDirection};
+use chaosrun_outcome::outcome::summary::{
+    ExplorationSummary, GoalSummary, RoundSummary, SnapshotSummary, StrategySummary,
+    ViolationSummary,
+};
 use chaosrun_protocol::{HIGHEST, LOWEST};
 
 use super::search::Search;
 use super::tree::{SearchTree, TreeNodeId};
-use crate::outcome::summary::{
-    ExplorationSummary, GoalSummary, RoundSummary, SnapshotSummary, StrategySummary,
-    ViolationSummary,
-};
-use crate::plan::model::{ExploreSpec, GoalDirection};
 
 /// The maximum number of tree nodes listed in a report.
 const MAX_LISTED_NODES: usize = 4_000;

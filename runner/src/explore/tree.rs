@@ -5,14 +5,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
-use chaosrun_simulator::internal::{TapePolicy, require};
+use chaosrun_language::plan::model::ForkSpec;
+use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
-
-use crate::plan::model::ForkSpec;
-
-#[doc(hidden)]
-pub use crate::compat::explore_tree::*;
 
 /// The index of a node in a [`SearchTree`].
 pub type TreeNodeId = usize;

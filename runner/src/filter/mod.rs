@@ -14,12 +14,9 @@ mod partition;
 mod seeds;
 mod selection;
 
-pub(crate) use chaosrun_simulator::internal::ShardId;
+pub(crate) use chaosrun_simulator::shard::ShardId;
 pub use error::FilterError;
 pub use expression::{FilterPredicate, FilterSubject, Filterset};
 pub use partition::{Partition, PartitionError};
 pub use seeds::{SeedRange, SeedRangeError};
 pub use selection::{ScenarioSelector, SelectionArgs};
-
-#[doc(hidden)]
-pub use crate::compat::filter::*;

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use chaosrun_language::scenario::suggest;
+use chaosrun_language::scenario::wording::clipped;
+
 use super::error::{FilterError, FilterErrorDetails};
 use super::expression::{FilterExpr, FilterPredicate, Filterset};
 use super::lexer::{FilterLexer, FilterToken};
 use super::matcher::NameMatcher;
-use crate::scenario::suggest;
-use crate::scenario::wording::clipped;
 
 /// The maximum length of a filterset, in bytes.
 const MAX_BYTES: usize = 64 * 1024;

@@ -2,10 +2,9 @@
 
 use std::str::FromStr;
 
+use chaosrun_language::scenario::wording::clipped;
 use miette::Diagnostic;
 use thiserror::Error;
-
-use crate::scenario::wording::clipped;
 
 /// One CI job's share of the selected scenarios. Shares are numbered from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

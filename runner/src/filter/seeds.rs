@@ -2,10 +2,9 @@
 
 use std::str::FromStr;
 
+use chaosrun_language::scenario::wording::clipped;
 use miette::Diagnostic;
 use thiserror::Error;
-
-use crate::scenario::wording::clipped;
 
 /// An inclusive range of seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

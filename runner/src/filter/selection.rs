@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::ShardBy;
+
 use super::ShardId;
 use super::error::FilterError;
 use super::expression::{FilterSubject, Filterset};
 use super::partition::{Partition, PartitionArg};
-use crate::plan::Plan;
-use crate::plan::model::ShardBy;
 
 /// The options that select scenarios.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use chaosrun_artifact::node_image::{DiskContent, DiskImage, NodeImage};
+use chaosrun_artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
+use chaosrun_artifact::sparse::SparseContent;
+use chaosrun_artifact::{ArtifactError, ArtifactStore};
+use chaosrun_language::plan::lock::LockSubject;
+use chaosrun_language::plan::model::Artifact;
 use chaosrun_vmm::disk::DiskBacking;
 use chaosrun_vmm::envelope::EnvelopeFormat;
 use serde::{Deserialize, Serialize};
 
 use super::file::{RecordingFileError, decode, encode};
 use super::payload::{self, MAX_BLOB_BYTES, PackageDictionary};
-use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
-use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
-use crate::artifact::sparse::SparseContent;
-use crate::artifact::{ArtifactError, ArtifactStore};
-use crate::plan::lock::LockSubject;
-use crate::plan::model::Artifact;
 
 const PACKED_IMAGES: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRIMAGE\n",

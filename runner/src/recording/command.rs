@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::outcome::text;
-use crate::plan::Plan;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::text;
 
 /// The command line that runs one seed of a plan, without the file's other seeds and variants.
 pub(crate) fn seed_command(file: &Path, plan: &Plan, seed: u64, options: &[&str]) -> String {

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{BundleError, Recording, objects};
-pub(crate) use chaosrun_simulator::internal::write_atomically;
+pub(crate) use chaosrun_simulator::atomic_file::write_atomically;
 
 /// Raise the version whenever the fields of [`Recording`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {

@@ -5,7 +5,7 @@
 //! overrides). A [`Recording`] stores those inputs, the nodes' boot images, and the results to
 //! compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`] adds the
 //! state of a run at one virtual time, and a [`MachineSnapshot`] holds a single machine.
-//! [`crate::run::snapshot`] lists all forms of saved state.
+//! [`chaosrun_simulator::run::snapshot`] lists all forms of saved state.
 
 mod bundle;
 pub(crate) mod command;
@@ -32,16 +32,13 @@ pub(crate) use bundle::{Bundle, BundleContents, BundleError};
 pub(crate) use file::{read_bounded, write_atomically};
 pub(crate) use objects::share;
 
-use crate::artifact::node_image::NodeImage;
-use crate::artifact::provenance::{PinnedPackages, Provenance};
-use crate::outcome::model::Verdict;
-use crate::plan::lock::LockSubject;
-use crate::plan::model::Artifact;
-use crate::plan::{Plan, PlanOrigins};
-use crate::run::RunOutcome;
-
-#[doc(hidden)]
-pub use crate::compat::recording::*;
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_artifact::provenance::{PinnedPackages, Provenance};
+use chaosrun_language::plan::lock::LockSubject;
+use chaosrun_language::plan::model::Artifact;
+use chaosrun_language::plan::{Plan, PlanOrigins};
+use chaosrun_outcome::outcome::model::Verdict;
+use chaosrun_simulator::run::RunOutcome;
 
 /// Resolves a path that was recorded relative to `dir`. Prefers the current directory if the file
 /// exists there, as it does after the project has been moved.
@@ -62,7 +59,7 @@ pub struct Recording {
     /// The commit of that chaosrun, if it is known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// The [build ID](crate::run::build_id) of that chaosrun.
+    /// The [build ID](chaosrun_simulator::run::build_id) of that chaosrun.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     build: String,
     /// The path of the scenario file, as given on the command line.
@@ -206,7 +203,7 @@ impl Recording {
         Self {
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
             commit: env!("CHAOSRUN_BUILD_COMMIT").to_owned(),
-            build: crate::run::build_id(),
+            build: chaosrun_simulator::run::build_id(),
             file: inputs.file.to_owned(),
             texts: inputs.origins.texts.clone(),
             image_references: inputs.origins.image_references.clone(),
@@ -326,7 +323,7 @@ impl Recording {
 
     /// Whether its machine model may have changed since: it is unreleased, and another build recorded it.
     pub(crate) fn model_may_differ(&self) -> bool {
-        !self.tape.model().is_released() && self.build != crate::run::build_id()
+        !self.tape.model().is_released() && self.build != chaosrun_simulator::run::build_id()
     }
 
     /// The names of the properties that failed.

@@ -4,11 +4,11 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use chaosrun_artifact::node_image::NodeImage;
 use serde::Deserialize;
 
 use super::bundle::{BlobTable, BundledDisk};
 use super::payload::MAX_BLOB_BYTES;
-use crate::artifact::node_image::NodeImage;
 
 #[derive(Deserialize)]
 struct ImagesV3<'a> {

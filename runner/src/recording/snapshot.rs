@@ -6,13 +6,13 @@
 
 use std::path::Path;
 
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_simulator::run::{RunOutcome, StoredRun};
 use chaosrun_vmm::envelope::{EnvelopeError, EnvelopeFormat};
 use serde::{Deserialize, Serialize};
 
 use super::file::{RecordingFileError, decode, encode, has_magic, read_bounded, write_atomically};
 use super::{Recording, RunInputs};
-use crate::plan::PlanOrigins;
-use crate::run::{RunOutcome, StoredRun};
 
 /// Raise the version whenever the fields of [`SnapshotFile`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
@@ -54,7 +54,7 @@ impl SnapshotFile {
         let mut recording = Recording::new(inputs, outcome);
         recording.verdicts.clear();
         Ok(Self {
-            build: crate::run::build_id(),
+            build: chaosrun_simulator::run::build_id(),
             recording,
             origins: inputs.origins.clone(),
             scenario_hash: scenario_hash.to_owned(),
@@ -65,7 +65,7 @@ impl SnapshotFile {
     /// A snapshot of a run that has not started. It has inputs and no state.
     pub(crate) fn at_power_on(inputs: RunInputs<'_>, scenario_hash: &str) -> Self {
         Self {
-            build: crate::run::build_id(),
+            build: chaosrun_simulator::run::build_id(),
             recording: Recording::at_power_on(inputs),
             origins: inputs.origins.clone(),
             scenario_hash: scenario_hash.to_owned(),
@@ -81,7 +81,7 @@ impl SnapshotFile {
     /// Whether this build of chaosrun took the snapshot, and so can load its state.
     #[must_use]
     pub fn is_of_this_build(&self) -> bool {
-        self.build == crate::run::build_id()
+        self.build == chaosrun_simulator::run::build_id()
     }
 
     /// Writes the snapshot to `path` atomically.

@@ -3,9 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::guest::SDK_SOURCES;
 use toml::{Table, Value};
-
-use crate::artifact::guest::SDK_SOURCES;
 
 /// The `expect` message for parsing our own manifests, which a test exercises.
 const VALID_MANIFEST: &str = "chaosrun's own manifests are valid";

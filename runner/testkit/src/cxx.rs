@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore, packages};
-use chaosrun::outcome::text::shell_line;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore, packages};
+use chaosrun_outcome::outcome::text::shell_line;
 
 /// Returns the shell command for the host's `g++`, or else for Debian's from chaosrun's cache.
 pub fn compiler() -> String {

@@ -3,8 +3,8 @@
 
 use std::sync::OnceLock;
 
-use chaosrun::artifact::initrd::{Compression, Initrd};
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_artifact::initrd::{Compression, Initrd};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineConfig, MachineStop, StateHash};
 use chaosrun_vmm::tape::Tape;
@@ -197,7 +197,7 @@ pub fn busybox_root(command: &str) -> Initrd {
             initrd.add(
                 directory,
                 0o755,
-                chaosrun::artifact::initrd::FsNode::Directory,
+                chaosrun_artifact::initrd::FsNode::Directory,
             )?;
         }
         initrd.file(

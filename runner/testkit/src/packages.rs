@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 
 /// Directories that no test needs and that would slow down every guest's unpacking.
 const NOT_NEEDED: &[&str] = &[
@@ -92,7 +92,7 @@ pub fn cache() -> PathBuf {
 /// installed.
 pub fn gdb() -> Command {
     let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
-    let tree = chaosrun::artifact::packages::tree(&store, &["gdb-minimal".to_owned()]);
+    let tree = chaosrun_artifact::packages::tree(&store, &["gdb-minimal".to_owned()]);
     let tree = tree.expect("fetch Debian's gdb").path;
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let loader = ["lib64", "usr/lib64", "lib/x86_64-linux-gnu"]

@@ -1,16 +1,15 @@
 //! A fault-free Raft cluster for benchmarks.
 
-use chaosrun::artifact::HostFiles;
-use chaosrun::artifact::node_image::node_images;
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
-use chaosrun::plan::{CompiledPlan, compile_all};
-use chaosrun::run::cluster;
-use chaosrun::run::cluster::HostResources;
-use chaosrun::scenario::load_text;
-use chaosrun::scenario::source::ScenarioSyntax;
+use std::path::Path;
+
+use chaosrun_artifact::node_image::node_images;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore, HostFiles};
+use chaosrun_language::plan::{CompiledPlan, compile_all};
+use chaosrun_language::scenario::load_text;
+use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_simulator::run::cluster::{self, HostResources};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
-use std::path::Path;
 
 /// The cluster of `scenarios/raft.kdl` without its faults.
 pub const SCENARIO: &str = r#"

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Output;
 
-use chaosrun::scenario::vocab::NEWEST_MODEL;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 
 use super::mirrors::{Host, kernel, tool};
 use super::{assert_exit, stderr};

@@ -18,7 +18,6 @@ mod machine_snapshots;
 mod mirrors;
 mod pure_commands;
 pub mod released;
-mod released_api;
 mod released_campaigns;
 mod released_crash_tests;
 mod sandbox;

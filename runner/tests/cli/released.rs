@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use chaosrun::outcome::model::ReportDocument;
-use chaosrun::plan::Plan;
-use chaosrun::plan::model::CoverageSource;
-use chaosrun::scenario::vocab::NEWEST_MODEL;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::CoverageSource;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
+use chaosrun_outcome::outcome::model::ReportDocument;
 use serde_json::Value;
 
 use super::{TestDir, assert_exit, stderr, stdout};

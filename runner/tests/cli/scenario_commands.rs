@@ -189,7 +189,9 @@ fn explain_knows_every_code_and_suggests() {
     let dir = project();
     let all = chaosrun(dir.path(), &["explain"], &[]);
     assert_eq!(all.code, 0);
-    let of_language = chaosrun::scenario::codes::ALL.iter().map(|code| code.id);
+    let of_language = chaosrun_language::scenario::codes::ALL
+        .iter()
+        .map(|code| code.id);
     for id in of_language.chain(["chaosrun::run::flood", "chaosrun::artifact::no_cargo"]) {
         assert!(all.stdout.contains(&format!("{id} ")), "{id}");
     }

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use chaosrun::artifact::node_image::NodeImage;
-use chaosrun::plan::CompiledPlan;
-use chaosrun::property::decode::decode;
-use chaosrun::property::observation::{InitObservation, ObservationKind};
-use chaosrun::replay::compare::difference;
-use chaosrun::replay::run_with_restores;
-use chaosrun::run::{NoopObserver, RunSetup};
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_checkers::property::decode::decode;
+use chaosrun_checkers::property::observation::{InitObservation, ObservationKind};
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_simulator::replay::compare::difference;
+use chaosrun_simulator::replay::run_with_restores;
+use chaosrun_simulator::run::{NoopObserver, RunSetup};
 use chaosrun_vmm::machine::{
     BootSnapshot, Machine, MachineConfig, MachineEvent, MachineInput, MachineOutput,
     MachineOutputKind, ReplayedBoot,

@@ -2,7 +2,7 @@
 //! rewrites a file.
 
 use chaosrun::explore::reproducer::{Reproducer, ScheduledFault, scenario_text};
-use chaosrun::outcome::event::RunEventKind;
+use chaosrun_outcome::outcome::event::RunEventKind;
 use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 

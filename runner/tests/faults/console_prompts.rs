@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use chaosrun::artifact::node_image::NodeImage;
-use chaosrun::outcome::Verdict;
-use chaosrun::outcome::event::RunEventKind;
-use chaosrun::run::{RunEndReason, RunOutcome};
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::event::RunEventKind;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 
 use crate::faults::elf::{executable, out};
 use crate::faults::pair::{MILLI, compiled, run_on, without_faults};
@@ -96,7 +96,7 @@ fn a_trigger_acts_on_a_prompt_once_for_each_line() {
         faults { after console=\"/>/\" times=9 { pause \"n1\" for=\"1ms\" } }";
     let outcome = run_printing(ready, &texts);
     assert_eq!(outcome.faults.get("pause"), Some(&3));
-    let paused = |event: &&chaosrun::outcome::event::RunEvent| {
+    let paused = |event: &&chaosrun_outcome::outcome::event::RunEvent| {
         let RunEventKind::Fault(record) = &event.kind else {
             return false;
         };

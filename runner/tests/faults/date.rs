@@ -5,7 +5,7 @@
 //! time is known to the nanosecond. The expected date at that time must lie between the two
 //! readings.
 
-use chaosrun::run::{RunEndReason, RunOutcome};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
 use crate::faults::pair::{MILLI, guest_events, outcome};

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use chaosrun::executor::{ClusterSpec, TrialExecutor, TrialRequest, execute_all};
 use chaosrun::explore::reproducer::{Reproducer, ScheduledFault, scenario_text};
-use chaosrun::plan::Plan;
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::{ClusterSpec, TrialExecutor, TrialRequest, execute_all};
 use chaosrun_test_support::ScratchDir;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::world::BootCache;
@@ -76,7 +76,7 @@ fn a_trial_that_skips_a_shared_beginning_has_the_same_result() {
     let trial = |faults: &[ScheduledFault]| {
         let plan = compiled(&spelled_out(&drawn.plan, &file, faults)).plan;
         TrialRequest {
-            tape: chaosrun::run::tape(&plan, 1),
+            tape: chaosrun_simulator::run::tape(&plan, 1),
             plan,
             most_ns: 14_000 * MILLI,
         }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun::outcome::event::{FaultStage, InjectedFault, RunEventKind};
-use chaosrun::run::{RunEndReason, RunOutcome};
+use chaosrun_outcome::outcome::event::{FaultStage, InjectedFault, RunEventKind};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
 use crate::faults::pair::{MILLI, guest_events, outcome};

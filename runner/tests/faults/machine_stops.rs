@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use chaosrun::artifact::node_image::NodeImage;
-use chaosrun::outcome::Verdict;
-use chaosrun::outcome::event::{NodeLifecycle, RunEventKind};
-use chaosrun::run::{RunEndReason, RunOutcome};
+use chaosrun_artifact::node_image::NodeImage;
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::event::{NodeLifecycle, RunEventKind};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 
 use crate::faults::elf::{executable, out};
 use crate::faults::pair::{compiled, run_on};

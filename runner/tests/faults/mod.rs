@@ -30,9 +30,8 @@ mod node;
 mod process;
 mod snapshots;
 
+use chaosrun_language::scenario::vocab::FaultKind;
 use chaosrun_testkit::elf;
-
-use chaosrun::scenario::vocab::FaultKind;
 
 #[test]
 fn every_kind_of_fault_has_a_test() {

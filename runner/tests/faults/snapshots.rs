@@ -5,18 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaosrun::executor::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
-use chaosrun::executor::{
-    BranchExecutor, BranchRequest, BranchResult, CacheHint, ClusterSpec, Executor, PathStep,
-    Request, RequestQueue, Response, RootState, RunExecutor, RunRequest, Segment, SegmentTape,
-    TrialExecutor, TrialRequest, execute_all,
-};
 use chaosrun::explore::driver::drive_search;
 use chaosrun::explore::search::{Search, SearchSettings};
 use chaosrun::explore::strategy::Strategy;
-use chaosrun::plan::model::ForkSpec;
-use chaosrun::replay::compare::difference;
-use chaosrun::run::{
+use chaosrun_language::plan::model::ForkSpec;
+use chaosrun_simulator::executor::{
+    BatchObserver, BranchExecutor, BranchRequest, BranchResult, CacheHint, ClusterSpec, Executor,
+    PathStep, Request, RequestQueue, Response, RootState, RunExecutor, RunRange, RunRequest,
+    RunTask, Segment, SegmentTape, TaskError, TrialExecutor, TrialRequest, execute_all, run_batch,
+};
+use chaosrun_simulator::replay::compare::difference;
+use chaosrun_simulator::run::{
     ReadyCache, RunEndReason, RunOutcome, RunProgress, SnapshotRequest, StoredRun,
 };
 use chaosrun_test_support::ScratchDir;
@@ -185,7 +184,7 @@ fn a_ready_snapshot_is_reused_if_only_later_settings_differ() {
     // lookups.
     let same = |text: &str, seed: u64| {
         let compiled = compiled(text);
-        let tape = chaosrun::run::tape(&compiled.plan, seed);
+        let tape = chaosrun_simulator::run::tape(&compiled.plan, seed);
         let boots = BootCache::enabled(None);
         let run = |leg: RunRange<'_>| {
             let dir = ScratchDir::new();
@@ -283,7 +282,7 @@ fn with_paused_cluster(test: impl FnOnce(ClusterSpec<'_>)) {
     test(ClusterSpec {
         plan: &compiled.plan,
         images: &images(READY, &compiled),
-        tape: &chaosrun::run::tape(&compiled.plan, 1),
+        tape: &chaosrun_simulator::run::tape(&compiled.plan, 1),
         engine_options: EngineOptions {
             coverage: CoverageScope::Kernel,
             ..EngineOptions::default()
@@ -373,7 +372,7 @@ fn a_cold_executor_derives_the_same_result_and_checks_state_hashes() {
         let (mut warm, root) = branch_executor(spec, 1, u64::MAX);
         let start_ns = root.ready_ns.next_multiple_of(10 * MILLI);
         let mut request = |path: &[PathStep], seed| {
-            let tape = SegmentTape::Replace(chaosrun::run::tape(spec.plan, seed));
+            let tape = SegmentTape::Replace(chaosrun_simulator::run::tape(spec.plan, seed));
             let until_ns = start_ns + seed * 20 * MILLI;
             let mut request = BranchRequest::new(path.to_vec(), Segment { tape, until_ns });
             (request.root_hash, request.cache_end) = (Some(root.state_hash), true);
@@ -430,7 +429,7 @@ fn trials_and_whole_runs_are_the_same_through_json() {
             jumps: None,
             leg: RunRange::Whole,
         };
-        let run = RunRequest::new(chaosrun::run::tape(spec.plan, 2));
+        let run = RunRequest::new(chaosrun_simulator::run::tape(spec.plan, 2));
         let expected = execute_one(&mut RunExecutor::new(task, 1), &run).unwrap();
         let outcome = execute_one(&mut JsonExecutor(RunExecutor::new(task, 2)), &run).unwrap();
         assert_eq!(format!("{outcome:?}"), format!("{expected:?}"));
@@ -457,7 +456,10 @@ fn a_search_reuses_a_ready_snapshot_and_is_not_charged_for_boots() {
     let compiled = compiled(&READY.replace("faults {", crash));
     let (plan, images) = (&compiled.plan, &images(READY, &compiled));
     let (stored, boots) = (MemoryReadyCache::default(), BootCache::enabled(None));
-    let (tape, engine_options) = (&chaosrun::run::tape(plan, 1), EngineOptions::default());
+    let (tape, engine_options) = (
+        &chaosrun_simulator::run::tape(plan, 1),
+        EngineOptions::default(),
+    );
     let covered = EngineOptions {
         coverage: CoverageScope::Kernel,
         ..engine_options
@@ -519,7 +521,7 @@ fn seeds_that_share_a_ready_seed_diverge_only_after_readiness() {
         let task = RunTask {
             plan: &compiled.plan,
             images: &images,
-            tape: &chaosrun::run::tape(&compiled.plan, seed),
+            tape: &chaosrun_simulator::run::tape(&compiled.plan, seed),
             engine_options: EngineOptions::default(),
             captures: None,
             boots: &BootCache::enabled(None),

@@ -10,11 +10,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaosrun::artifact::guest::workload;
-use chaosrun::artifact::internal::builtin_programs;
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
-use chaosrun::plan::workload::WorkloadClient;
-use chaosrun::scenario::vocab::NEWEST_MODEL;
+use chaosrun_artifact::guest::init::builtin_programs;
+use chaosrun_artifact::guest::workload;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_language::plan::workload::WorkloadClient;
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 use chaosrun_test_support::{HostFeature, ScratchDir, not_checked};
 use chaosrun_vmm::model::MachineModel;
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use chaosrun::artifact::HostFiles;
-use chaosrun::artifact::node_image::{NodeImage, node_images};
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
-use chaosrun::plan::compile_all;
+use chaosrun_artifact::node_image::{NodeImage, node_images};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore, HostFiles};
+use chaosrun_language::plan::compile_all;
 use chaosrun_test_support::ScratchDir;
 use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 use chaosrun_vmm::time::VirtTime;
@@ -19,7 +18,7 @@ fn images(dir: &Path, body: &str) -> Vec<NodeImage> {
     let path = dir.join("scenario.kdl");
     let text = format!("scenario \"s\" schema=1 {{\n{body}\nrun duration=\"1s\"\n}}\n");
     fs::write(&path, text).unwrap();
-    let mut loaded = chaosrun::scenario::load(&path);
+    let mut loaded = chaosrun_language::scenario::load(&path);
     let plans = compile_all(&mut loaded, &HostFiles::default());
     let messages = loaded.diags.into_sorted();
     assert_eq!(plans.len(), 1, "{messages:?}");

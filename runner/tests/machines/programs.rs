@@ -9,7 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaosrun::artifact::initrd::Initrd;
+use chaosrun_artifact::initrd::Initrd;
 
 use super::guest::busybox_root;
 use super::packages;

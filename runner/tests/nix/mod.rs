@@ -13,8 +13,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use chaosrun::artifact::guest::{self, GuestCrate};
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_artifact::guest::{self, GuestCrate};
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_test_support::ScratchDir;
 
 use crate::program;

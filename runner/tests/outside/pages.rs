@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use chaosrun::outcome::event::{RunEvent, RunEventKind};
-use chaosrun::outcome::finding::Finding;
-use chaosrun::outcome::model::{PropertyResult, ReportDocument};
-use chaosrun::report::events::EventWriter;
-use chaosrun::report::html;
+use chaosrun_judge::report::events::EventWriter;
+use chaosrun_judge::report::html;
+use chaosrun_outcome::outcome::event::{RunEvent, RunEventKind};
+use chaosrun_outcome::outcome::finding::Finding;
+use chaosrun_outcome::outcome::model::{PropertyResult, ReportDocument};
 use chaosrun_test_support::ScratchDir;
 use serde_json::json;
 

@@ -8,8 +8,8 @@ use chaosrun::campaign::{
     Campaign, CampaignEvent, CampaignOptions, ErrorClass, ResumeOptions, RunOptions, SearchEvent,
     SearchOptions,
 };
-use chaosrun::outcome::Verdict;
 use chaosrun::recording::{self, Recording};
+use chaosrun_outcome::outcome::Verdict;
 use serde_json::Value;
 
 use crate::program;

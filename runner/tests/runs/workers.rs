@@ -116,7 +116,7 @@ impl LoopbackNats {
         let build = BuildIdentity {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sources: env!("CHAOSRUN_PROGRAM").to_owned(),
-            machine_model: chaosrun::scenario::vocab::NEWEST_MODEL,
+            machine_model: chaosrun_language::scenario::vocab::NEWEST_MODEL,
         };
         let options = WorkerClientOptions {
             name: "faulty".to_owned(),

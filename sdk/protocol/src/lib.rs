@@ -34,7 +34,6 @@ pub mod node;
 pub mod port;
 pub mod report;
 pub mod setup;
-#[doc(hidden)]
 pub mod store;
 
 pub use message::{

@@ -22,58 +22,43 @@ pub const BOOT_GUEST: &str = "chaosrun:boot";
 /// A built-in `program` that ends the wait of [`NodeSetup::awaits_start`].
 pub const START_PROGRAMS: &str = "chaosrun:start";
 /// A built-in `program` that replaces addresses of nodes. Its arguments are pairs of an old and a new one.
-#[doc(hidden)]
 pub const MOVE_ADDRESSES: &str = "chaosrun:move-addresses";
 /// A built-in `program` that flushes all file systems.
 pub const SYNC_DISKS: &str = "chaosrun:sync";
 /// A built-in `program` that fails if a disk is not mounted, or no longer accepts writes.
-#[doc(hidden)]
 pub const CHECK_DISKS: &str = "chaosrun:check-disks";
 /// A built-in `program` that makes init keep running the probes of services that are ready.
-#[doc(hidden)]
 pub const WATCH_HEALTH: &str = "chaosrun:watch-health";
 /// A built-in `program` that writes some dirty pages to the disks, and commits the journals. Its argument
 /// selects the pages, like `keep` of a power loss.
-#[doc(hidden)]
 pub const WRITE_BACK: &str = "chaosrun:write-back";
 /// A built-in `program` that makes init report the node's TCP listeners whenever they change.
-#[doc(hidden)]
 pub const WATCH_PORTS: &str = "chaosrun:watch-ports";
 /// The event with which init reports those `ports`.
-#[doc(hidden)]
 pub const PORTS_EVENT: &str = "chaosrun.ports";
 /// The event with which init reports the end of the `output` of a command that has failed, with its `pid`.
-#[doc(hidden)]
 pub const OUTPUT_EVENT: &str = "chaosrun.output";
 /// The event with which `chaosrun-guest` reports on a `load` or `check` command.
-#[doc(hidden)]
 pub const SUITE_EVENT: &str = "chaosrun.suite";
 
 /// The event in which a client names the `server` that answers its `process` in a `history` from now on.
 pub const SERVER_EVENT: &str = "chaosrun.server";
 /// The guest directory with the root directory of each sidecar.
-#[doc(hidden)]
 pub const SIDECARS: &str = "/.chaosrun/sidecars";
 /// The guest directory with the files that init overlays on the image of each sidecar.
-#[doc(hidden)]
 pub const SIDECAR_FILES: &str = "/.chaosrun/sidecar-files";
 /// The event with which init reports that the service `process` has become `healthy` or not.
-#[doc(hidden)]
 pub const HEALTH_EVENT: &str = "chaosrun.health";
 /// The event with which init reports the `failure` of a `ready` command, with its output.
-#[doc(hidden)]
 pub const PROBE_EVENT: &str = "chaosrun.probe";
 
 /// The event with which a workload reports its progress.
-#[doc(hidden)]
 pub const WORKLOAD_EVENT: &str = "chaosrun.workload";
 
 /// The event with which a client says that its `history` is that of compare-and-set registers.
-#[doc(hidden)]
 pub const REGISTERS_EVENT: &str = "chaosrun.registers";
 
 /// A built-in `program` whose arguments are the addresses of all services that have stopped.
-#[doc(hidden)]
 pub const STOPPED_SERVICES: &str = "chaosrun:stopped-services";
 /// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
 pub const BY_PROBE: &str = "chaosrun_probe";
@@ -107,7 +92,6 @@ pub struct NodeSetup {
     pub tmpfs: BTreeMap<String, String>,
     /// The mount options of each disk that has any, by name. Released inits never get them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub disk_options: BTreeMap<String, String>,
     /// For each mount point, a path below [`VOLUMES`] and whether it is read-only.
     pub volumes: BTreeMap<String, (String, bool)>,
@@ -117,20 +101,16 @@ pub struct NodeSetup {
     pub upgrades: BTreeMap<String, NodeConfig>,
     /// The further containers, each with the serial number of the disk with their image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub sidecars: Vec<(String, ContainerSetup)>,
     /// For each mount point, a path of the node and whether it is read-only. A path that is its own mount
     /// point stays visible inside other mounts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub binds: BTreeMap<String, (String, bool)>,
     /// Kernel parameters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub sysctls: BTreeMap<String, String>,
     /// Whether the names of other nodes are only in DNS, and not in `/etc/hosts`.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
-    #[doc(hidden)]
     pub discovers_services: bool,
 }
 
@@ -151,10 +131,8 @@ pub struct ContainerSetup {
     pub post_start: Vec<Workload>,
     /// The soft and hard resource limits, by their numbers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub limits: BTreeMap<u32, (u64, u64)>,
     /// The root directory of a sidecar.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub root: Option<String>,
 }

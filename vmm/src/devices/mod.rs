@@ -17,9 +17,6 @@ pub mod sdk;
 pub mod serial;
 pub mod virtio;
 
-#[doc(hidden)]
-pub use crate::compat::devices::*;
-
 /// An effect of a device step on the rest of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceEffect {

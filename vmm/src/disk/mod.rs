@@ -31,9 +31,6 @@ use crate::tape::{Stream, Tape};
 use fault::{ArmedDiskFaults, DiskExtent};
 use pages::{ALL_SECTORS, DiskPageBytes, DiskPages};
 
-#[doc(hidden)]
-pub use crate::compat::disk::*;
-
 /// The size of a sector in bytes.
 pub const SECTOR: u64 = 512;
 /// The size of a copy-on-write page in bytes.

@@ -15,6 +15,3 @@ pub use diff::{DlogDivergence, DlogIgnore, diff};
 pub use event::{BusTransfer, DlogEvent, DlogRecord};
 pub use format::{DlogError, DlogReader, DlogWriter, MAGIC, MAJOR, MINOR, RECORD_MAX, TITLE_MAX};
 pub use stats::DlogStats;
-
-#[doc(hidden)]
-pub use crate::compat::dlog::*;

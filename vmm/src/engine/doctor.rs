@@ -10,9 +10,6 @@ use super::EngineKind;
 pub use super::probe::{BlockedFeature, ProbeGrade, ProbeMeasurement};
 use super::probe::{HostProbe, ProbeResult};
 
-#[doc(hidden)]
-pub use crate::compat::engine_doctor::*;
-
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn probes() -> &'static [HostProbe] {
     super::kvm::probe::ALL

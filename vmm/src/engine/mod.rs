@@ -17,13 +17,9 @@ use chaosrun_x86::{
 
 use crate::model::MachineModel;
 use crate::ram::WarmCaches;
-#[doc(hidden)]
 pub use chaosrun_x86::ProgramPages;
 pub use chaosrun_x86::{CoverageScope, EdgeHit};
 use serde::{Deserialize, Serialize};
-
-#[doc(hidden)]
-pub use crate::compat::engine::*;
 
 /// The available engines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +33,6 @@ pub enum EngineKind {
 }
 
 /// The [caveat](Engine::caveats) of every machine on KVM.
-#[doc(hidden)]
 pub const HOST_COUNTER_CAVEAT: &str =
     "RDTSC reads the host's time stamp counter: stock KVM can't trap it";
 
@@ -332,19 +327,16 @@ pub trait Engine: Send {
     }
 
     /// Sets the coverage edges, in ascending order, after which vCPUs stop and report to the bus.
-    #[doc(hidden)]
     fn watch_edges(&mut self, edges: &[u32]) {
         let _ = edges;
     }
 
     /// Makes the next [`Self::run`] stop and report to the bus before a user-mode store to these addresses.
-    #[doc(hidden)]
     fn guard_stores(&mut self, vcpu: u32, ranges: Vec<std::ops::Range<u64>>) {
         let _ = (vcpu, ranges);
     }
 
     /// Halts a running `vcpu` until its next interrupt.
-    #[doc(hidden)]
     fn halt(&mut self, vcpu: u32) {
         let _ = vcpu;
     }

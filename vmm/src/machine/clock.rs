@@ -10,9 +10,6 @@ use crate::invariant::invariant;
 use crate::time::VirtTime;
 use crate::validate::{SPEEDUP_MAX, TIME_MAX, Validity, require, require_counters};
 
-#[doc(hidden)]
-pub use crate::compat::machine_clock::*;
-
 /// Nanoseconds per microsecond. Rates are in instructions per microsecond.
 const NANOS_PER_MICRO: u128 = 1000;
 

@@ -46,6 +46,3 @@ pub use serialized::{RestoreConstraints, SerializedMachine, SerializedReplayedBo
 pub use snapshot::VmSnapshot;
 pub use stop::{MachineStop, VcpuPosition};
 pub use vm::Machine;
-
-#[doc(hidden)]
-pub use crate::compat::machine::*;

@@ -35,19 +35,16 @@ pub trait MachineProbe: Send {
     }
 
     /// Whether to fill [`ThreadIdentity::call`].
-    #[doc(hidden)]
     fn describes_calls(&self) -> bool {
         false
     }
 
     /// Whether to call [`Self::on_store`], which makes such stores thousands of times slower.
-    #[doc(hidden)]
     fn watches_stores(&self) -> bool {
         false
     }
 
     /// A thread is about to store to a mapped file on a disk. Changes to its registers have no effect.
-    #[doc(hidden)]
     fn on_store(&mut self, _: &ProbedThread<'_>) {}
 
     /// The maximum length of the next slice.
@@ -101,7 +98,6 @@ pub struct ProbedThread<'a> {
     /// Its page table.
     pub cr3: u64,
     /// An address and bytes to write there, before the kernel executes the call.
-    #[doc(hidden)]
     pub write: Option<(u64, Vec<u8>)>,
     memory: &'a CpuMemory,
 }

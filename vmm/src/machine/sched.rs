@@ -19,9 +19,6 @@ use crate::validate::{Validity, require, require_counters};
 use pass::{PctPass, STEPS_MAX};
 use pct::PctEpoch;
 
-#[doc(hidden)]
-pub use crate::compat::machine_sched::*;
-
 /// The maximum number of vCPUs per machine.
 pub const VCPUS_MAX: u32 = 8;
 

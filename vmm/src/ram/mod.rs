@@ -19,9 +19,6 @@ pub use image::{RamImageBuilder, WarmCaches, ignore_sigxfsz};
 pub use pages::RamSnapshot;
 use vm_memory::MmapRegion;
 
-#[doc(hidden)]
-pub use crate::compat::ram::*;
-
 /// The minimum RAM size in bytes: the boot structures in the first MiB, plus a program.
 pub const RAM_MIN: u64 = 2 << 20;
 /// The maximum RAM size in bytes.

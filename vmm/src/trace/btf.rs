@@ -138,7 +138,6 @@ impl<'a> KernelTypes<'a> {
 }
 
 /// The offset of a member in a BTF section, for the fuzz target.
-#[doc(hidden)]
 pub fn btf_member_offset(section: &[u8], structure: &str, member: &str) -> Option<u64> {
     KernelTypes::parse(section)?.offset(structure, member)
 }

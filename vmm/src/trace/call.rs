@@ -96,7 +96,6 @@ impl CallKind {
     }
 
     /// Whether the call changes a file or directory.
-    #[doc(hidden)]
     pub const fn is_change(self) -> bool {
         use CallKind::{Create, Metadata, Rename, Store, Truncate, Unlink, Write};
         matches!(
@@ -128,7 +127,6 @@ pub enum CallPhase {
 }
 
 /// Converts between the site of a write and that of its middle.
-#[doc(hidden)]
 pub const fn partial_write_site(site: u32) -> u32 {
     !site
 }
@@ -151,7 +149,6 @@ pub struct TracedCall {
 
 impl TracedCall {
     /// Whether the call is on the client's end of a connection. Only the sites of model 4 and later say so.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_on_client_socket(&self) -> bool {
         self.port.is_some() && self.site & 1 == 1
@@ -171,29 +168,26 @@ pub struct ThreadIdentity {
     /// The path of the open file whose descriptor is in the register of a call's first argument.
     pub file: Option<Arc<str>>,
     /// The traced call that the thread is making, if the probe asks for it.
-    #[doc(hidden)]
     pub call: Option<TracedCall>,
     /// What else is known about that call's file.
-    #[doc(hidden)]
     pub details: FileDetails,
 }
 
 /// What a probe learns about a call's file, if the kernel describes its structures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct FileDetails {
     /// `None` if the file does not exist, or is not cached.
     pub inode: Option<u64>,
     /// The old path of a rename or link.
     pub source: Option<String>,
-    /// The address of a store, and its offset in the file.
+    /// The address of a store.
     pub address: u64,
+    /// The offset of a store in the file.
     pub offset: u64,
 }
 
 /// The properties of a call that decide which faults fit it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct CallTraits {
     /// Whether a read or write can end early, at a page boundary.
     pub spans_pages: bool,
@@ -223,7 +217,7 @@ pub struct CallEvent {
     pub unflushed_pages: u64,
     /// The IDs of the traps that fired. The machine is stopped if there are any.
     pub traps: Vec<u64>,
-    #[doc(hidden)]
+    /// The call's traits.
     #[serde(default)]
     pub traits: CallTraits,
 }
@@ -250,7 +244,6 @@ pub struct CallTrap {
 
 impl CallTrap {
     /// A trap at a coverage edge.
-    #[doc(hidden)]
     pub fn at_edge(edge: u32) -> Self {
         Self {
             phase: CallPhase::After,
@@ -306,12 +299,9 @@ pub struct CallFate {
     pub errno: Option<u16>,
     /// A sync with an `errno` starts to write its pages, and the disk fails the first request. Linux then
     /// marks those pages clean.
-    #[doc(hidden)]
     pub drops_pages: bool,
     /// A read or write transfers only about half of its data.
-    #[doc(hidden)]
     pub is_short: bool,
     /// The file's disk is full from this call on, for a while.
-    #[doc(hidden)]
     pub fills_disk: bool,
 }

@@ -19,14 +19,11 @@ mod tasks;
 mod tracer;
 mod transfer;
 
-#[doc(hidden)]
 pub use btf::btf_member_offset;
 pub use call::{
     CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
 };
-#[doc(hidden)]
 pub use call::{CallTraits, FileDetails, partial_write_site};
-#[doc(hidden)]
 pub use role::file_role;
 pub(crate) use tracer::SyscallTracer;
 

@@ -102,7 +102,6 @@ impl BootCache {
     }
 
     /// The same cache, for worlds whose images have these programs under test.
-    #[doc(hidden)]
     pub fn with_programs(self, pages: Option<ProgramPages>) -> Self {
         Self(self.0, pages.map(Arc::new))
     }

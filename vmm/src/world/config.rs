@@ -15,9 +15,6 @@ use crate::engine::{EngineKind, EngineOptions};
 use crate::machine::{Interleaving, MachineConfig};
 use crate::tape::Tape;
 
-#[doc(hidden)]
-pub use crate::compat::world_config::*;
-
 /// A node's network interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NicConfig {

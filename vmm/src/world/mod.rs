@@ -65,9 +65,6 @@ use fabric::{Fabric, FabricMember, FrameArrival};
 use node::WorldNode;
 use window::{NodeEmission, PendingEmission};
 
-#[doc(hidden)]
-pub use crate::compat::world::*;
-
 /// A failure to create or run a world.
 #[derive(Debug, thiserror::Error)]
 pub enum WorldError {
@@ -194,7 +191,6 @@ impl World {
     ///
     /// # Errors
     /// As [`World::new`].
-    #[doc(hidden)]
     pub fn with_nodes_off(
         config: WorldConfig,
         pool: &ThreadPool,
@@ -369,7 +365,6 @@ impl World {
     }
 
     /// Each node's part of [`Self::executed`].
-    #[doc(hidden)]
     pub fn executed_by_node(&self) -> impl Iterator<Item = u64> {
         let executed = |node: &WorldNode| node.retired().saturating_sub(node.boot_instructions());
         self.nodes.iter().map(executed)
@@ -400,7 +395,6 @@ impl World {
     }
 
     /// Like [`Self::take_coverage`], without resetting the counts.
-    #[doc(hidden)]
     pub fn peek_coverage(&self) -> Vec<EdgeHit> {
         self.code.peek_coverage()
     }
@@ -419,13 +413,11 @@ impl World {
     }
 
     /// The counters of all nodes.
-    #[doc(hidden)]
     pub fn node_counters(&mut self) -> Vec<NodeCounters> {
         self.nodes.iter_mut().map(WorldNode::counters).collect()
     }
 
     /// The counters of a network's links from any node in `from` to any in `to`.
-    #[doc(hidden)]
     pub fn link_counters(
         &self,
         network: usize,

@@ -29,10 +29,8 @@ pub enum OperationCommand {
     /// medium are numbered from zero, by disk and offset.
     WriteBack { node: usize, except: Range<u64> },
     /// Like [`Self::WriteBack`], for the pages whose number modulo `length` is that of a set bit.
-    #[doc(hidden)]
     WriteBackPattern { node: usize, bits: u32, length: u8 },
     /// Like [`Self::WriteBack`] for all pages, except for the middle one of the changed sectors of each.
-    #[doc(hidden)]
     WriteBackWithHoles { node: usize },
     /// Gives a disk the contents with which it began.
     ReplaceDisk { node: usize, disk: usize },
@@ -131,7 +129,6 @@ impl World {
     }
 
     /// Whether the connection fault with this ID has found a connection. A reset disarms itself.
-    #[doc(hidden)]
     pub fn has_hit_connection(&self, id: u64) -> bool {
         self.connections
             .0
@@ -140,7 +137,6 @@ impl World {
     }
 
     /// The programs that have done I/O without traced calls, each with the interface that it used.
-    #[doc(hidden)]
     pub fn untraced_io(&self) -> impl Iterator<Item = &str> {
         let tracers = self.nodes.iter().flat_map(|node| &node.state.tracer);
         tracers
@@ -149,7 +145,6 @@ impl World {
     }
 
     /// Files that a node's programs have changed outside its volatile directories, about one per directory.
-    #[doc(hidden)]
     pub fn changed_files(&self, node: usize) -> impl Iterator<Item = &str> {
         let tracer = self
             .nodes
@@ -162,7 +157,6 @@ impl World {
     }
 
     /// The number of threads of a node's programs, or zero if that is unknown.
-    #[doc(hidden)]
     pub fn thread_count(&self, node: usize) -> u64 {
         let tracer = self
             .nodes
@@ -182,13 +176,11 @@ impl World {
     }
 
     /// Sets whether the observed calls include reads and creations of files.
-    #[doc(hidden)]
     pub fn observe_optional_calls(&mut self, enabled: bool) {
         self.observes_optional = enabled;
     }
 
     /// Sets the coverage edges whose next few hits on each node are observed like calls.
-    #[doc(hidden)]
     pub fn observe_edges(&mut self, edges: &[u32]) {
         for node in &mut self.nodes {
             node.state

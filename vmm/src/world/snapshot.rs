@@ -213,7 +213,6 @@ impl World {
     ///
     /// # Panics
     /// If this world or that of the snapshot has no such node.
-    #[doc(hidden)]
     pub fn roll_back(&mut self, index: usize, snapshot: &WorldSnapshot) -> Result<(), WorldError> {
         self.check_not_poisoned()?;
         self.poisoned = true;

@@ -69,10 +69,8 @@ pub trait Bus {
     /// Reports a SYSRET or IRET to 64-bit user mode. The bus may change the registers and `rip`.
     fn user_return(&mut self, _: &mut BusAccess, _: &mut UserContext<'_>) {}
     /// Reports that user code has taken a watched coverage edge. The CPU stops afterwards.
-    #[doc(hidden)]
     fn watched_edge(&mut self, _: &mut BusAccess, _: &UserContext<'_>, _edge: u32) {}
     /// Reports that user code is about to store to a [guarded](crate::Cpu::guard_stores) address. The CPU
     /// stops before the instruction.
-    #[doc(hidden)]
     fn guarded_store(&mut self, _: &mut BusAccess, _: &UserContext<'_>, _address: u64) {}
 }

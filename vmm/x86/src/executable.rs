@@ -13,7 +13,6 @@ use std::sync::LazyLock;
 const PROBE_BYTES: usize = 4096;
 
 /// How generated code is mapped.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CodeProtection {
     /// No address is both writable and executable.

@@ -94,7 +94,6 @@
 mod block;
 mod bus;
 mod code;
-mod compat;
 mod coverage;
 mod cpu;
 mod cpuid;
@@ -125,16 +124,13 @@ mod watch;
 mod word;
 
 pub use bus::{Bus, BusAccess, UserContext};
-#[doc(hidden)]
 pub use coverage::ProgramPages;
 pub use coverage::{CoverageScope, EdgeHit};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;
-#[doc(hidden)]
 pub use executable::CodeProtection;
 pub use exit::{CpuExit, Unimplemented};
 pub use fpu::forms as x87_forms;
-#[doc(hidden)]
 pub use host_check::{HostAgreement, InstructionGroup};
 pub use jit::{CodeCache, CodeStore, JitStats};
 pub use lower::is_implemented;
@@ -145,6 +141,3 @@ pub use simd::forms as simd_forms;
 pub use snapshot::CpuSnapshot;
 pub use state::{ActivityState, CpuState, F80, Msrs, SegmentRegister, TableRegister, X87};
 pub use watch::{WatchSet, Watchpoint};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -303,7 +303,6 @@ impl CpuMemory {
     }
 
     /// The pages that [`Self::take_written`] would return.
-    #[doc(hidden)]
     pub fn written(&self) -> &[u32] {
         &self.written
     }

@@ -88,7 +88,6 @@ impl Cpu {
 
     /// Makes the next [`Cpu::run`] stop before a user-mode store to these whole pages of any address space,
     /// and report it to the [bus](crate::Bus::guarded_store).
-    #[doc(hidden)]
     pub fn guard_stores(&mut self, ranges: Vec<Range<u64>>) {
         self.tlb.protect_ranges(&ranges);
         self.guarded_ranges = ranges;

@@ -24,6 +24,3 @@ pub use types::{
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use crate::compat::protocol::*;

@@ -35,9 +35,6 @@ use self::block::{BlockKind, BlockLabel};
 use crate::bugs::{Bug, Bugs};
 use crate::protocol::{DurableState, Record};
 
-#[doc(hidden)]
-pub use crate::compat::storage::*;
-
 /// The offset of the first area, after two slots of two superblocks each.
 const AREAS_AT: u64 = 16 * 1024;
 /// The distance between superblocks, in bytes.

@@ -3,7 +3,8 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use chaosrun_registry::internal::{MAX_RETRY_AFTER, http_config, retry_after};
+use chaosrun_registry::agent::http_config;
+use chaosrun_registry::retry::{MAX_RETRY_AFTER, retry_after};
 use ureq::Agent;
 
 use crate::error::ArtifactError;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 mod choose;
-pub(crate) mod exact;
+pub mod exact;
 pub(super) mod layout;
 #[cfg(test)]
 mod tests;

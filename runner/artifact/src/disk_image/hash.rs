@@ -45,7 +45,6 @@ pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
 }
 
 /// The hash that a file with these bytes would have.
-#[doc(hidden)]
 #[must_use]
 pub fn hash_bytes(bytes: &[u8]) -> Hash {
     let mut hasher = start(bytes.len() as u64);

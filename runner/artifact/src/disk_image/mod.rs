@@ -19,7 +19,6 @@ mod stamp;
 mod tests;
 
 pub use file::DiskFile;
-#[doc(hidden)]
 pub use hash::hash_bytes;
 pub(super) use hash::zeros_until;
 pub(crate) use hash_cache::remember_object;

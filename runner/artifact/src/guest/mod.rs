@@ -15,19 +15,15 @@ use crate::process;
 use crate::source::BuildContext;
 use crate::store::ArtifactStore;
 
-pub(super) mod bundle;
+pub mod bundle;
 mod cargo;
-pub(super) mod init;
+pub mod init;
 mod recipe;
 pub(super) mod sources;
-#[doc(hidden)]
 pub mod workload;
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use crate::compat::guest::*;
 
 /// The executable of chaosrun-init, PID 1 of every guest, embedded by the build script.
 pub const INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-init"));

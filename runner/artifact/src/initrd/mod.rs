@@ -25,9 +25,6 @@ use path::CleanPath;
 pub(crate) use scripts::normalize_script;
 pub(crate) use tree::is_linked;
 
-#[doc(hidden)]
-pub use crate::compat::initrd::*;
-
 /// The mtime of all files: 2023-01-01T00:00:00Z, in Unix seconds. Nodes boot a year later. It is
 /// not 0, because ZIP cannot store dates before 1980.
 pub(crate) const MTIME: u32 = 1_672_531_200;

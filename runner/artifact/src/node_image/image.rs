@@ -61,7 +61,6 @@ pub enum DiskContent {
 
 impl DiskContent {
     /// Identifies the content, unless it is blank.
-    #[doc(hidden)]
     #[must_use]
     pub fn hash(&self) -> Option<String> {
         match self {

@@ -53,7 +53,7 @@ mod hosts;
 mod image;
 mod modules;
 mod parts;
-pub(crate) mod programs;
+pub mod programs;
 mod setup;
 mod start;
 mod symbols;
@@ -68,13 +68,9 @@ use content::VerifiedContents;
 use start::LaunchSpec;
 
 pub use image::{DiskContent, DiskImage, NodeImage};
-#[doc(hidden)]
 pub use modules::kernel_module;
 pub use parts::ImageParts;
 pub use symbols::GuestSymbols;
-
-#[doc(hidden)]
-pub use crate::compat::node_image::*;
 
 /// The path of `chaosrun-guest`, through which scripts use the SDK.
 const GUEST_TOOL_PATH: &str = "usr/bin/chaosrun-guest";

@@ -141,7 +141,6 @@ impl ModuleIndex {
 }
 
 /// The ELF file of one module of a cached kernel, without its dependencies.
-#[doc(hidden)]
 #[must_use]
 pub fn kernel_module(store: &ArtifactStore, kernel: &KernelSpec, name: &str) -> Option<Vec<u8>> {
     let tree = store

@@ -13,9 +13,6 @@ use super::subject::{CheckSubject, EvidenceSample, at_least};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_always::*;
-
 const KIND: PropertyKind = PropertyKind::Always;
 
 /// Checks an `always` property.

@@ -58,7 +58,6 @@ pub struct HistoryFindings {
     /// The number of keys in the history.
     pub keys: usize,
     /// What a pass lets go, with the counts.
-    #[doc(hidden)]
     pub excuses: BTreeMap<&'static str, u64>,
 }
 

@@ -24,9 +24,6 @@ use super::subject::{EvidenceSample, at_least, reported};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
 
-#[doc(hidden)]
-pub use crate::compat::property_assertions::*;
-
 /// Maximum number of distinct assertions that are checked. A guest could otherwise declare any
 /// number.
 pub const MAX_ASSERTIONS: usize = 10_000;

@@ -59,7 +59,6 @@ pub struct CheckResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<RecordedHistory>,
     /// Why the property failed. The results that releases up to eecdd3a2 have stored lack it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<FailureCause>,
 }
@@ -192,7 +191,6 @@ impl CheckResult {
 
     /// Records that the check let `count` things go, such as writes that no read covered.
     #[must_use]
-    #[doc(hidden)]
     pub fn excusing(self, what: &str, count: u64) -> Self {
         match count {
             0 => self,
@@ -201,7 +199,6 @@ impl CheckResult {
     }
 
     /// What the check let go, with the counts.
-    #[doc(hidden)]
     pub fn excuses(&self) -> impl Iterator<Item = (&str, u64)> {
         self.evidence.iter().filter_map(|evidence| {
             Some((

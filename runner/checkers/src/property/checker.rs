@@ -3,9 +3,6 @@
 use super::check_result::CheckResult;
 use super::observation::Observation;
 
-#[doc(hidden)]
-pub use crate::compat::property_checker::*;
-
 /// When and how a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunEnd {
@@ -140,7 +137,6 @@ pub trait Checker: CloneChecker + Send + Sync {
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult>;
 
     /// The failures that a violated result of [`Self::finish`] does not mention.
-    #[doc(hidden)]
     fn other_failures(&self, _end: &RunEnd) -> Vec<CheckResult> {
         Vec::new()
     }

@@ -174,7 +174,6 @@ impl Checkers {
     }
 
     /// Whether a program has exited or crashed, or a node hangs. Later failures would mostly be consequences.
-    #[doc(hidden)]
     pub fn has_failed_fatally(&self) -> bool {
         self.failed.keys().any(|index| self.fatal.contains(index))
     }

@@ -15,9 +15,6 @@ use super::window::DeadlineWindow;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::DeadlineStart;
 
-#[doc(hidden)]
-pub use crate::compat::property_converge::*;
-
 const KIND: PropertyKind = PropertyKind::Convergence;
 
 /// Checks a `converge` property.

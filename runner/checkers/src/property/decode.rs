@@ -17,9 +17,6 @@ use super::observation::{
     ObservationKind, ProcessExitStatus, PublishedValue, SourceLocation,
 };
 
-#[doc(hidden)]
-pub use crate::compat::property_decode::*;
-
 /// Decodes the payload of one SDK call into the sender's pid and its observations. A catalog yields
 /// one observation per assertion.
 #[must_use]

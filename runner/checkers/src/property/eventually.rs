@@ -16,9 +16,6 @@ use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::DeadlineStart;
 
-#[doc(hidden)]
-pub use crate::compat::property_eventually::*;
-
 const KIND: PropertyKind = PropertyKind::Eventually;
 
 /// Checks an `eventually` property.

@@ -14,9 +14,6 @@ use crate::outcome::cause::{FailureCause, ProgramFate};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_exit::*;
-
 const KIND: PropertyKind = PropertyKind::ExitCode;
 
 /// The last known state of a program.

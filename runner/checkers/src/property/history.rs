@@ -15,9 +15,6 @@ use crate::outcome::HistoryOperation;
 use crate::outcome::text::cut;
 use crate::outcome::time::{counted, seconds_micros, thousands};
 
-#[doc(hidden)]
-pub use crate::compat::property_history::*;
-
 /// Maximum number of operations kept per history.
 pub const MAX_OPERATIONS: usize = 1_000_000;
 /// Maximum memory for one history's arguments and results, in bytes.

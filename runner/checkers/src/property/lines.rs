@@ -9,9 +9,6 @@ use std::collections::BTreeMap;
 
 use super::checker::ConsoleLine;
 
-#[doc(hidden)]
-pub use crate::compat::property_lines::*;
-
 /// Maximum size of a chunk, in bytes. Longer lines are emitted as overlapping chunks.
 pub const MAX_LINE_BYTES: usize = 16 * 1024;
 /// Bytes shared by consecutive chunks, so that a pattern can match across the boundary.

@@ -60,24 +60,17 @@ pub mod window;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use availability::{ATTEMPT_EVENT, MAJORITY_EVENT};
 pub use check_result::CheckResult;
 pub use checker::{RunEnd, RunEndKind, StartupFailure};
 pub use checkers::Checkers;
 pub use custom::register_checker;
 pub use observation::{Observation, ObservationKind};
-#[doc(hidden)]
 pub use services::ServicesChecker;
-#[doc(hidden)]
 pub use suite::{
     cases::{CaseOutcome, ReportedCase},
     junit::cases_in_junit,
     printed::cases_in_output,
 };
-#[doc(hidden)]
 pub use symptom::is_error_line;
 pub use tally::ReachabilityTally;
-
-#[doc(hidden)]
-pub use crate::compat::property::*;

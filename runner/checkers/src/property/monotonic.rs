@@ -13,9 +13,6 @@ use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_monotonic::*;
-
 const KIND: PropertyKind = PropertyKind::Monotonicity;
 
 /// Checks a `monotonic` property.

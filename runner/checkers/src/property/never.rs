@@ -9,9 +9,6 @@ use super::observation::Observation;
 use super::subject::{CheckSubject, EvidenceSample, at_least};
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_never::*;
-
 const KIND: PropertyKind = PropertyKind::Never;
 
 /// Checks a `never` property.

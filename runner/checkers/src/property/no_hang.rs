@@ -15,9 +15,6 @@ use crate::outcome::cause::FailureCause;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, TimelinePoint};
 
-#[doc(hidden)]
-pub use crate::compat::property_no_hang::*;
-
 const KIND: PropertyKind = PropertyKind::NoHang;
 
 /// Checks the `no-hang` property.

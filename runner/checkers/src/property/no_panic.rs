@@ -29,9 +29,6 @@ use crate::outcome::cause::{CrashKind, FailureCause, ProgramFate};
 use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_no_panic::*;
-
 const KIND: PropertyKind = PropertyKind::NoPanic;
 /// The number of console lines after a panic that are kept as evidence.
 const MAX_CONTEXT_LINES: usize = 24;

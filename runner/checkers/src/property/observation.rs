@@ -9,9 +9,6 @@ use serde_json::Value;
 use super::json::ExactJson;
 use crate::outcome::cause::ProgramEnd;
 
-#[doc(hidden)]
-pub use crate::compat::property_observation::*;
-
 /// One event of a run, with its time and source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Observation<'a> {
@@ -205,7 +202,6 @@ pub struct HistoryStep {
 
 impl HistoryStep {
     /// Whether the operation that this step invokes may change data.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_write(&self) -> bool {
         let is_read = |micro_op: &ExactJson| match micro_op {

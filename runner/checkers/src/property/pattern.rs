@@ -10,9 +10,6 @@ use super::checker::ConsoleLine;
 use crate::outcome::text::without_escapes;
 use chaosrun_language::plan::model::ConsolePattern;
 
-#[doc(hidden)]
-pub use crate::compat::property_pattern::*;
-
 /// Maximum size of a compiled regular expression, in bytes.
 const REGEX_LIMIT_BYTES: usize = 4 << 20;
 

@@ -14,9 +14,6 @@ use super::window::DeadlineWindow;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::DeadlineStart;
 
-#[doc(hidden)]
-pub use crate::compat::property_progress::*;
-
 const KIND: PropertyKind = PropertyKind::Liveness;
 
 /// Checks a `progress` property.

@@ -11,9 +11,6 @@ use super::subject::{AssertionTracker, EvidenceSample, reported};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_reachable::*;
-
 const KIND: PropertyKind = PropertyKind::Reachable;
 
 /// Checks a `reachable` property.

@@ -166,7 +166,6 @@ impl ServicesChecker {
     }
 
     /// Describes a port that a node may still be about to open again.
-    #[doc(hidden)]
     #[must_use]
     pub fn awaited_port(&self, now_ns: u64) -> Option<String> {
         self.listeners.iter().find_map(|(node, listeners)| {

@@ -12,9 +12,6 @@ use super::subject::{CheckSubject, EvidenceSample};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_sometimes::*;
-
 const KIND: PropertyKind = PropertyKind::Sometimes;
 
 /// Checks a `sometimes` property.

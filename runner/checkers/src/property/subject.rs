@@ -14,9 +14,6 @@ use super::pattern::{ConsoleMatcher, without_colors};
 use crate::outcome::FileLocation;
 use crate::outcome::time::counted;
 
-#[doc(hidden)]
-pub use crate::compat::property_subject::*;
-
 /// An SDK assertion or a console pattern that a checker observes.
 #[derive(Debug, Clone)]
 pub enum CheckSubject {

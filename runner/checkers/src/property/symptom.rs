@@ -42,7 +42,6 @@ pub(super) fn is_error(line: &str) -> bool {
 }
 
 /// Whether a line of a console is an error of a program's.
-#[doc(hidden)]
 pub fn is_error_line(line: &str) -> bool {
     is_error(line) && !is_boot_noise(line)
 }
@@ -143,13 +142,11 @@ impl CheckResult {
     }
 
     /// The symptoms of the property's other failures in this run.
-    #[doc(hidden)]
     pub fn other_symptoms(&self) -> impl Iterator<Item = &str> {
         other_symptoms(&self.evidence).map(|(symptom, _)| symptom)
     }
 
     /// How the property failed, in words that are equal whenever the same bug shows in the same way.
-    #[doc(hidden)]
     pub fn symptom(&self) -> String {
         match (&self.cause, self.evidence_text(ANOMALY)) {
             // A user's own checker names its anomalies in the evidence.

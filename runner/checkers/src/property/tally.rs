@@ -14,9 +14,6 @@ use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, Verdict};
 
-#[doc(hidden)]
-pub use crate::compat::property_tally::*;
-
 /// Counts, per property, the runs and branches that satisfied it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachabilityTally {
@@ -24,7 +21,6 @@ pub struct ReachabilityTally {
     parts: u64,
     properties: BTreeMap<String, ReachCounts>,
     /// What the branches of a search exercised.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "ExerciseAccount::is_empty")]
     pub exercised: ExerciseAccount,
 }

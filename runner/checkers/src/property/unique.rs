@@ -15,9 +15,6 @@ use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
-#[doc(hidden)]
-pub use crate::compat::property_unique::*;
-
 const KIND: PropertyKind = PropertyKind::Uniqueness;
 /// Maximum number of distinct values of `per`. A guest could otherwise publish any number.
 const MAX_GROUPS: usize = 200_000;

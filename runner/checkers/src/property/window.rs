@@ -7,9 +7,6 @@ use super::observation::{Observation, ObservationKind, RunPhase};
 use crate::outcome::time::human_duration;
 use chaosrun_language::plan::property::DeadlineStart;
 
-#[doc(hidden)]
-pub use crate::compat::property_window::*;
-
 /// An interval of virtual time that opens at a phase change or after a fault.
 ///
 /// With [`DeadlineStart::LastFault`], each fault closes the window, which reopens when no fault is active;

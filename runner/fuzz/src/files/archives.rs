@@ -1,6 +1,6 @@
 //! Container images and Debian's archive.
 
-use chaosrun::artifact::fuzz;
+use chaosrun_artifact::fuzz;
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 

@@ -3,18 +3,19 @@
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use chaosrun::artifact::node_image::{DiskContent, DiskImage, NodeImage};
-use chaosrun::artifact::sparse::SparseContent;
 use chaosrun::campaign::report::{ReportContext, build_report};
-use chaosrun::executor::{ClusterSpec, RunExecutor, RunRange, RunRequest, RunTask, execute_all};
-use chaosrun::outcome::model::{HostTiming, ReportDocument, RunReport};
-use chaosrun::plan::ModelRule;
-use chaosrun::plan::fault::FaultTrigger;
-use chaosrun::plan::model::{EngineSetting, NodeSpec};
-use chaosrun::plan::{Plan, PlanOrigins};
-use chaosrun::report::terminal::TerminalStyle;
-use chaosrun::report::{ctrf, github, terminal};
-use chaosrun::run::RunOutcome;
+use chaosrun_artifact::node_image::{DiskContent, DiskImage, NodeImage};
+use chaosrun_artifact::sparse::SparseContent;
+use chaosrun_judge::report::terminal::{self, TerminalStyle};
+use chaosrun_judge::report::{ctrf, github};
+use chaosrun_language::plan::fault::FaultTrigger;
+use chaosrun_language::plan::model::{EngineSetting, NodeSpec};
+use chaosrun_language::plan::{ModelRule, Plan, PlanOrigins};
+use chaosrun_outcome::outcome::model::{HostTiming, ReportDocument, RunReport};
+use chaosrun_simulator::executor::{
+    ClusterSpec, RunExecutor, RunRange, RunRequest, RunTask, execute_all,
+};
+use chaosrun_simulator::run::RunOutcome;
 use chaosrun_testkit::elf;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
@@ -44,7 +45,7 @@ const SCENARIO: &str = r#"scenario "bare" schema=1 {
 const MAX_WINDOWS: usize = 300;
 
 pub static PLAN: LazyLock<Plan> = LazyLock::new(|| plan_of(SCENARIO));
-static TAPE: LazyLock<Tape> = LazyLock::new(|| chaosrun::run::tape(&PLAN, 1));
+static TAPE: LazyLock<Tape> = LazyLock::new(|| chaosrun_simulator::run::tape(&PLAN, 1));
 static IMAGES: LazyLock<Vec<NodeImage>> = LazyLock::new(|| PLAN.nodes.iter().map(image).collect());
 static BOOTS: LazyLock<BootCache> = LazyLock::new(BootCache::disabled);
 

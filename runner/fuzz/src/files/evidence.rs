@@ -3,16 +3,16 @@
 use std::sync::LazyLock;
 
 use chaosrun::campaign::fuzz::write_outputs;
-use chaosrun::plan::Plan;
-use chaosrun::plan::history::HistoryCheck;
-use chaosrun::plan::property::HistoryModel;
-use chaosrun::property::history_file::{HistoryFile, write_json};
-use chaosrun::property::sample::{simulated, simulated_txns};
-use chaosrun::report::terminal::{self, TerminalStyle};
-use chaosrun::run::RunOutcome;
-use chaosrun::run::fuzz::run_without_machines;
-use chaosrun::scenario::vocab::{HISTORY_MODELS, ISOLATION_LEVELS};
+use chaosrun_checkers::property::history_file::{HistoryFile, write_json};
+use chaosrun_checkers::property::sample::{simulated, simulated_txns};
+use chaosrun_judge::report::terminal::{self, TerminalStyle};
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::history::HistoryCheck;
+use chaosrun_language::plan::property::HistoryModel;
+use chaosrun_language::scenario::vocab::{HISTORY_MODELS, ISOLATION_LEVELS};
 use chaosrun_protocol::{Envelope, InitReport, Message};
+use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::fuzz::run_without_machines;
 use chaosrun_vmm::machine::MachineEvent;
 use serde_json::{from_value, json};
 

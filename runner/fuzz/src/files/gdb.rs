@@ -2,10 +2,10 @@
 
 use chaosrun::debug::fuzz::serve_script;
 use chaosrun::debug::session::DebugSession;
-use chaosrun::executor::ClusterSpec;
-use chaosrun::report::terminal::TerminalStyle;
-use chaosrun::run::cluster::{HostResources, world};
-use chaosrun::run::{NoopObserver, RunSetup};
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_simulator::executor::ClusterSpec;
+use chaosrun_simulator::run::cluster::{HostResources, world};
+use chaosrun_simulator::run::{NoopObserver, RunSetup};
 
 use super::FuzzResult;
 use super::cluster::sample_cluster;

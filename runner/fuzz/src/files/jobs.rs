@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use chaosrun::campaign::fuzz::{
     JobKind, job_setup, next_island, receive_epoch, receive_run, serve_job, write_outputs,
 };
-use chaosrun::executor::{
+use chaosrun_distributed::fuzz::{exchange, sample_messages};
+use chaosrun_simulator::executor::{
     BranchRequest, PathStep, RunRange, RunRequest, Segment, SegmentTape, TrialRequest,
 };
-use chaosrun_distributed::fuzz::{exchange, sample_messages};
 use serde_json::json;
 
 use super::cluster::{PLAN, report, require_small, run, sample_cluster, window_limit};

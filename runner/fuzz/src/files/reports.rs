@@ -1,7 +1,7 @@
 //! Targets for what guests write into reports: test results and network traffic.
 
-use chaosrun::property::{cases_in_junit, cases_in_output};
-use chaosrun::report::timeline::RunTimeline;
+use chaosrun_checkers::property::{cases_in_junit, cases_in_output};
+use chaosrun_judge::report::timeline::RunTimeline;
 use etherparse::PacketBuilder;
 
 use super::SEPARATOR;

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use chaosrun::campaign::fuzz::{new_search, next_island, receive_branch, receive_epoch};
-use chaosrun::executor::{
-    BranchExecutor, BranchRequest, BranchResult, Executor, ExecutorError, RequestQueue, Response,
-    RootState, Segment, SegmentTape, execute_all,
-};
 use chaosrun::explore::checkpoint::{FILE_NAME, SearchCheckpoint};
 use chaosrun::explore::driver::drive_search;
 use chaosrun::explore::search::{Search, SearchSettings};
 use chaosrun::explore::strategy::Strategy;
 use chaosrun::explore::summary::summary;
-use chaosrun::plan::default_explore;
-use chaosrun::plan::model::SearchTechnique;
-use chaosrun::run::observed::ObservedValue;
+use chaosrun_language::plan::default_explore;
+use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_protocol::HIGHEST;
+use chaosrun_simulator::executor::{
+    BranchExecutor, BranchRequest, BranchResult, Executor, ExecutorError, RequestQueue, Response,
+    RootState, Segment, SegmentTape, execute_all,
+};
+use chaosrun_simulator::run::observed::ObservedValue;
 use chaosrun_vmm::engine::EdgeHit;
 use fastrand::Rng;
 use serde_json::{Value, json};

@@ -5,8 +5,9 @@ mod reply;
 
 use std::sync::LazyLock;
 
-use chaosrun::plan::{NameOnlyResolver, Plan, compile_all};
-use chaosrun::scenario::{load_text, source::ScenarioSyntax};
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
+use chaosrun_language::scenario::load_text;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 use serde_json::json;
 
 use super::evidence::run_with_output;

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 
-use chaosrun::executor::{ClusterSpec, RunRange};
-use chaosrun::plan::PlanOrigins;
 use chaosrun::recording::{
     self, MachineEventLog, MachineSnapshot, MachineSpec, Recording, RecordingFileError,
     ReproductionResult, RunInputs, SnapshotFile,
 };
-use chaosrun::run::fuzz::{join_stored_run, split_stored_run};
-use chaosrun::run::{RunOutcome, SnapshotRequest};
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_simulator::executor::{ClusterSpec, RunRange};
+use chaosrun_simulator::run::fuzz::{join_stored_run, split_stored_run};
+use chaosrun_simulator::run::{RunOutcome, SnapshotRequest};
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use chaosrun_vmm::envelope::EnvelopeFormat;
 use chaosrun_vmm::machine::{Interleaving, Machine};

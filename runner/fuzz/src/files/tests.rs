@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use chaosrun::artifact::fuzz::{apply_layers, read_package};
 use chaosrun::campaign::fuzz::receive_run;
+use chaosrun_artifact::fuzz::{apply_layers, read_package};
 
 use super::archives::{sparse_entry, tar_of};
 use super::document::SampleDocument;
@@ -286,6 +286,6 @@ fn many_faults_that_wait_for_a_gap_all_happen() {
             faults {{ at "1s" {{ {interrupts} }}; budget gap="1ms" }}
         }}"#
     ));
-    let outcome = chaosrun::run::fuzz::run_without_machines(&plan, &[], Vec::new());
+    let outcome = chaosrun_simulator::run::fuzz::run_without_machines(&plan, &[], Vec::new());
     assert_eq!(outcome.faults["irq"], 20);
 }

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use chaosrun::plan::lock::ScenarioLock;
-use chaosrun::plan::{NameOnlyResolver, Plan, compile_all};
-use chaosrun::scenario::diag::{DiagFormat, render};
-use chaosrun::scenario::fuzz::{fuzz_kdl, fuzz_toml};
-use chaosrun::scenario::print::print;
-use chaosrun::scenario::source::ScenarioSyntax;
-use chaosrun::scenario::{LoadedFile, load_text};
+use chaosrun_language::plan::lock::ScenarioLock;
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
+use chaosrun_language::scenario::diag::{DiagFormat, render};
+use chaosrun_language::scenario::fuzz::{fuzz_kdl, fuzz_toml};
+use chaosrun_language::scenario::print::print;
+use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::scenario::{LoadedFile, load_text};
 
 use super::{FuzzResult, SEPARATOR, split_parts};
 
@@ -98,7 +98,7 @@ pub fn compose(input: &[u8]) -> FuzzResult {
     for (path, content) in paths.iter().zip(split_parts(input)) {
         std::fs::write(path, content)?;
     }
-    compile(chaosrun::scenario::load(&paths[0])).map(drop)
+    compile(chaosrun_language::scenario::load(&paths[0])).map(drop)
 }
 
 const STACK: &str = r#"name: shop

@@ -8,9 +8,6 @@ use serde_json::Value;
 use crate::outcome::event::{FaultStage, InjectedFault};
 use crate::outcome::text;
 
-#[doc(hidden)]
-pub use crate::compat::report_faults::*;
-
 /// Maximum length of a fault's description, in characters.
 const MAX_CHARS: usize = 400;
 

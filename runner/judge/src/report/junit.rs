@@ -18,9 +18,6 @@ use crate::outcome::model::{
 };
 use crate::outcome::{text, time};
 
-#[doc(hidden)]
-pub use crate::compat::report_junit::*;
-
 /// Maximum size of one element's text, in bytes. GitLab rejects reports over 30 MB.
 const MAX_ELEMENT_BYTES: usize = text::MAX_BLOCK_BYTES;
 /// Maximum number of preceding events in a failure's text, not counting earlier faults.

@@ -16,9 +16,6 @@ use crate::outcome::{text, time};
 pub use style::TerminalStyle;
 use style::TextRole;
 
-#[doc(hidden)]
-pub use crate::compat::report_terminal::*;
-
 /// Maximum number of properties listed per verdict.
 const MAX_LISTED: usize = 40;
 /// If more properties passed, the terminal only counts them.

@@ -12,9 +12,6 @@ use crate::outcome::finding::{Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
-#[doc(hidden)]
-pub use crate::compat::report_triage::*;
-
 /// The evidence that explains a crash.
 const CAUSE_LABELS: [&str; 2] = ["cause", "file operations"];
 
@@ -55,13 +52,12 @@ pub struct TriageContext {
     /// For a crash test, a reproducer that needs no chaosrun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<TriageScript>,
-    #[doc(hidden)]
+    /// The scenario that has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<TriageScenario>,
 }
 
 /// The scenario that has failed.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize)]
 pub struct TriageScenario {
     /// The command line that runs the failed seed.

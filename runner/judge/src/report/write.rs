@@ -9,9 +9,6 @@ use thiserror::Error;
 use super::{ctrf, github, html, json, junit, plain};
 use crate::outcome::model::ReportDocument;
 
-#[doc(hidden)]
-pub use crate::compat::report_write::*;
-
 /// The start of the name of a file that is still being written.
 pub const PARTIAL_PREFIX: &str = ".chaosrun-partial-";
 

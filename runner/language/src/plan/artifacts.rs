@@ -7,9 +7,6 @@ use super::container::ImageFacts;
 use super::kernel::DebianKernel;
 use super::model::Artifact;
 
-#[doc(hidden)]
-pub use crate::compat::plan_artifacts::*;
-
 /// The reason why an artifact could not be hashed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArtifactLookupError {

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::model::Artifact;
 
-#[doc(hidden)]
-pub use crate::compat::plan_disk::*;
-
 /// The file system that a disk is formatted with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

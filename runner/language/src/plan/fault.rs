@@ -27,7 +27,6 @@ use crate::scenario::vocab::FaultKind;
 use action::FaultScope;
 
 pub use action::FaultEffect;
-#[doc(hidden)]
 pub use canary::{Canary, CanaryHarm};
 pub use clock::ClockAction;
 pub use disk::{DiskAction, DiskOpFilter};
@@ -40,9 +39,6 @@ pub use operation::{ConnectionFilter, InjectableError, OperationAction};
 pub use process::ProcessAction;
 pub use role::{FOLLOWER_SET, LEADER, LiveSet, RoleEvidence, RoleSpec};
 pub use tolerance::{FaultSizes, Upgrade};
-
-#[doc(hidden)]
-pub use crate::compat::plan_fault::*;
 
 /// All faults of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -88,7 +84,6 @@ pub struct FaultPlan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moves_addresses: bool,
     /// The canary of a run of `--canaries`. Such a run is never stored.
-    #[doc(hidden)]
     #[serde(skip)]
     pub canary: Option<Canary>,
 }

@@ -10,9 +10,6 @@ use super::container::ContainerSpec;
 use super::model::{AddedFile, Artifact};
 use super::workload::WorkloadSpec;
 
-#[doc(hidden)]
-pub use crate::compat::plan_guest::*;
-
 /// The source that a guest is built from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::name_problem;
 
-#[doc(hidden)]
-pub use crate::compat::plan_kernel::*;
-
 /// The name of Debian's default kernel.
 pub const DEBIAN: &str = "debian";
 

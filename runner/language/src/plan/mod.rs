@@ -11,7 +11,6 @@ pub mod fault;
 pub mod guest;
 pub mod history;
 pub mod kernel;
-#[doc(hidden)]
 pub mod lock;
 mod lower;
 pub mod model;
@@ -40,18 +39,12 @@ use crate::scenario::vocab::NEWEST_MODEL;
 use crate::scenario::{LoadedFile, Scenario};
 
 pub use artifacts::{ArtifactResolver, NameOnlyResolver};
-#[doc(hidden)]
 pub use chaosrun_model::ModelRule;
 pub use lower::default_explore;
-#[doc(hidden)]
 pub use lower::{PatternDoubt, pattern_doubt};
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
-#[doc(hidden)]
 pub use role::NodeRole;
-
-#[doc(hidden)]
-pub use crate::compat::plan::*;
 
 /// A position in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +79,6 @@ pub struct PlanOrigins {
     pub image_references: BTreeMap<String, String>,
     /// The exact versions of the plan's kernels and packages, if the scenario is locked. Stored files name
     /// their versions in their own way.
-    #[doc(hidden)]
     #[serde(skip)]
     pub lock: lock::ScenarioLock,
 }

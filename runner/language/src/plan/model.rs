@@ -30,9 +30,6 @@ pub use super::network::{FaultLayer, LinkOverride, LinkSpec, NetworkSpec, NicSpe
 pub use super::settings::DrawnSettings;
 pub use super::timeline::{ForkSpec, StartCrash, StartSpec};
 
-#[doc(hidden)]
-pub use crate::compat::plan_model::*;
-
 /// The version of the plan format. Readers reject other versions.
 pub const FORMAT: u32 = 1;
 
@@ -93,7 +90,6 @@ pub struct Plan {
 
 impl Plan {
     /// Whether the plan's machine model has a rule.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub const fn has(&self, rule: ModelRule) -> bool {
@@ -137,7 +133,6 @@ impl Plan {
     /// The programs of a node that may be jobs although nothing marks them. Faults wait for them, because a
     /// job often cannot run twice. Clients are meant to run during faults. Machine model 3 also goes by
     /// names.
-    #[doc(hidden)]
     pub fn possible_jobs<'a>(&'a self, node: &'a NodeSpec) -> impl Iterator<Item = &'a str> {
         const JOB_WORDS: [&str; 8] = [
             "bootstrap",

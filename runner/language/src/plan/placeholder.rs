@@ -9,9 +9,6 @@ use std::fmt;
 
 use super::model::NodeSpec;
 
-#[doc(hidden)]
-pub use crate::compat::plan_placeholder::*;
-
 /// Expands placeholders using the names and addresses of a plan's nodes.
 #[derive(Debug)]
 pub struct PlaceholderExpander<'a> {

@@ -7,9 +7,6 @@ use super::history::HistoryCheck;
 use super::model::ConsolePattern;
 use super::workload::RecoveryGoal;
 
-#[doc(hidden)]
-pub use crate::compat::plan_property::*;
-
 /// A named condition that must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Property")]
@@ -216,7 +213,6 @@ impl PropertyCheck {
 
 impl super::Plan {
     /// Whether the run ends as soon as the workload that drives a store has finished.
-    #[doc(hidden)]
     #[must_use]
     pub fn ends_with_workload(&self) -> bool {
         let mut checks = self.properties.iter().map(|property| &property.check);

@@ -9,7 +9,6 @@ use super::model::{NodeSpec, Plan};
 impl Plan {
     /// For each node, the index of the first that has the same programs, mounts, networks, roles and tags.
     /// Numbers and the names of nodes may differ, as in `--id 2 --peers db1,db3`.
-    #[doc(hidden)]
     #[must_use]
     pub fn replica_groups(&self) -> Vec<usize> {
         let mut names = Vec::from_iter(self.nodes.iter().map(|node| node.name.as_str()));

@@ -27,7 +27,6 @@ impl NodeSpec {
     }
 }
 
-#[doc(hidden)]
 impl Plan {
     /// The part of one of the plan's nodes.
     pub fn role_of(&self, node: &NodeSpec) -> NodeRole {
@@ -91,7 +90,6 @@ impl Plan {
 
 impl WorkloadSpec {
     /// Whether the client encrypts its connections.
-    #[doc(hidden)]
     #[must_use]
     pub fn uses_tls(&self) -> bool {
         self.options.get("tls").is_some_and(|value| value == "true")

@@ -33,7 +33,6 @@ impl DrawnSettings {
     }
 
     /// Whether `other` has the same values for those of the drawn settings that it knows.
-    #[doc(hidden)]
     pub fn agrees_with(&self, other: &Self) -> bool {
         let theirs = |name| other.drawn.get(name).or(other.fixed.get(name));
         self.drawn
@@ -56,7 +55,6 @@ impl Plan {
     }
 
     /// Whether both plans are the same scenario, apart from the settings that they have drawn.
-    #[doc(hidden)]
     pub fn shares_seeds_with(&self, other: &Self) -> bool {
         !self.settings.drawn.is_empty()
             && (&self.name, self.matrix_variant()) == (&other.name, other.matrix_variant())

@@ -45,7 +45,6 @@ impl Plan {
 
     /// Whether the plan has several services whose only judges are the user's own commands. Those say little
     /// while faults go on, and cost much to start.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_tested_stack(&self) -> bool {
         let has_test_commands = self.guests.values().any(|guest| guest.tests.is_some());

@@ -60,13 +60,11 @@ pub struct ForkSpec {
     /// How the cluster started, in the first fork of a search's timeline. A plan has this in `ready`.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     #[schemars(skip)]
-    #[doc(hidden)]
     pub start: StartSpec,
 }
 
 impl ForkSpec {
     /// Whether a dense timeline begins here, or goes on after a server has fallen behind.
-    #[doc(hidden)]
     #[must_use]
     pub const fn starts_dense_faults(&self) -> bool {
         matches!((self.dense, self.lag), (Some(true), _) | (_, Some(false)))
@@ -96,7 +94,6 @@ pub struct StartCrash {
 
 impl Plan {
     /// The indices of the servers whose vCPUs the scenario leaves at the default.
-    #[doc(hidden)]
     pub fn single_vcpu_servers(&self) -> Vec<usize> {
         let has_default = |index: &usize| {
             let node = &self.nodes[*index];
@@ -106,7 +103,6 @@ impl Plan {
     }
 
     /// Applies changes to the first start, in addition to any that the plan has.
-    #[doc(hidden)]
     pub fn change_start(&mut self, start: StartSpec) {
         if let Some(vcpus) = start.vcpus {
             for index in self.single_vcpu_servers() {

@@ -14,7 +14,6 @@ use super::property::ConsistencyLevel;
 
 /// The time without faults after which a system that has not recovered counts as broken instead of slow.
 /// Maelstrom waits equally long before its final reads.
-#[doc(hidden)]
 pub const RECOVERY_NS: u64 = 10_000_000_000;
 
 /// The node that runs all workloads of a scenario.
@@ -24,15 +23,12 @@ pub const WORKLOAD_NODE: &str = "workload";
 pub const SYSTEM_NODES: &str = "all but workload";
 
 /// The event with which the driver of a store reports each step.
-#[doc(hidden)]
 pub const STORE_EVENT: &str = "chaosrun.store";
 
 /// The disk on which the driver of a store keeps its own state. No fault hits it.
-#[doc(hidden)]
 pub const DRIVER_DISK: &str = "chaosrun-driver";
 
 /// The program with which that driver makes a traced call once the store is idle.
-#[doc(hidden)]
 pub const IDLE_PROGRAM: &str = "chaosrun-idle";
 
 /// The initial balance of each account of a bank.

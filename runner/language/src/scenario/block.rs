@@ -11,9 +11,6 @@ use super::source::{Span, Spanned};
 use super::tree::TreeValue;
 use super::vocab::{KeyDef, SectionDef, ValueType};
 
-#[doc(hidden)]
-pub use crate::compat::scenario_block::*;
-
 /// A validated block of keys and values.
 #[derive(Debug, Clone)]
 pub struct ScenarioBlock {

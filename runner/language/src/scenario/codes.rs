@@ -1,8 +1,5 @@
 //! The diagnostic codes of scenarios and plans, with the text that `chaosrun explain` prints.
 
-#[doc(hidden)]
-pub use crate::compat::scenario_codes::*;
-
 /// A diagnostic code and its documentation.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DiagCode {

@@ -15,9 +15,6 @@ use miette::{
 use super::codes::DiagCode;
 use super::source::{SourceMap, Span};
 
-#[doc(hidden)]
-pub use crate::compat::scenario_diag::*;
-
 /// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiagSeverity {

@@ -82,7 +82,6 @@ pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
 
 /// Any of the loaders above, for a scenario whose default machine model is `model`. Compose files are
 /// translated for that model.
-#[doc(hidden)]
 #[must_use]
 pub fn load_with_model(
     path: &Path,

@@ -36,6 +36,3 @@ pub use load::{
     LoadedFile, Scenario, load, load_confined, load_derived, load_found, load_text, load_with_model,
 };
 pub use wording::{describe, example_value};
-
-#[doc(hidden)]
-pub use crate::compat::scenario::*;

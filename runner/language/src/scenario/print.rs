@@ -31,7 +31,6 @@ pub fn print(root: &ScenarioBlock, language: ScenarioSyntax) -> String {
 }
 
 /// Whether a character is invisible or changes how text is displayed.
-#[doc(hidden)]
 pub fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,

@@ -5,9 +5,6 @@ use chaosrun_chance::Chance;
 
 use super::wording::clipped;
 
-#[doc(hidden)]
-pub use crate::compat::scenario_scalar::*;
-
 /// The maximum number of characters of an unknown unit that a message shows.
 const SHOWN_CHARS: usize = 24;
 

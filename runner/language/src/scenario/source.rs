@@ -8,9 +8,6 @@ use super::access::real_path;
 use super::codes;
 use super::diag::Diag;
 
-#[doc(hidden)]
-pub use crate::compat::scenario_source::*;
-
 /// The maximum size of a scenario file, in bytes. Real ones are a few kilobytes; the limit prevents
 /// a mistyped path (a disk image, a log) from exhausting memory and time.
 pub const MAX_FILE_BYTES: u64 = 8 << 20;

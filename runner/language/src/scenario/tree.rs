@@ -6,9 +6,6 @@
 
 use super::source::Span;
 
-#[doc(hidden)]
-pub use crate::compat::scenario_tree::*;
-
 /// An untyped value with its span.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TreeValue {

@@ -164,7 +164,6 @@ pub(crate) fn is_sole(symptom: &str) -> bool {
 }
 
 /// The class of the exception that a test's message starts with, unless that is an assertion.
-#[doc(hidden)]
 pub fn exception_class(message: &str) -> Option<String> {
     let word = message.split([':', ' ', '\n', '(']).next()?;
     let is_exception = ["Error", "Exception", "Timeout"]

@@ -15,9 +15,6 @@ use super::exercise::ExerciseAccount;
 use super::store::StoreStep;
 use super::{text, time, words};
 
-#[doc(hidden)]
-pub use crate::compat::outcome_event::*;
-
 /// Maximum length of an event summary, in characters.
 const MAX_SUMMARY_CHARS: usize = 240;
 

@@ -178,7 +178,6 @@ fn bounded_entry<'a, T: Default>(
     map.get_mut(name)
 }
 
-#[doc(hidden)]
 impl ExerciseAccount {
     /// Whether no timeline has been counted, as in the files of older releases.
     pub fn is_empty(&self) -> bool {

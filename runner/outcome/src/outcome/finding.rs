@@ -44,31 +44,24 @@ pub struct Finding {
     pub signature: FailureSignature,
     /// The faults after the failure, if the property failed again later.
     #[serde(skip)]
-    #[doc(hidden)]
     pub later_faults: Vec<FaultStep>,
     /// The cause of the first failure, unless the finding was read from a file.
     #[serde(skip)]
-    #[doc(hidden)]
     pub cause: Option<FailureCause>,
 }
 
 /// The label of the evidence that names the kind of wrong data.
-#[doc(hidden)]
 pub const ANOMALY: &str = "anomaly";
 
 /// The label of the evidence with a failed test's own message.
-#[doc(hidden)]
 pub const TEST_MESSAGE: &str = "the test's message";
 /// The label of the evidence with what a command or an adapter has printed.
-#[doc(hidden)]
 pub const PROGRAM_OUTPUT: &str = "its output";
 /// The label of the evidence with a program or script that a command names, and that does not exist.
-#[doc(hidden)]
 pub const MISSING_FILE: &str = "missing file";
 
 impl Finding {
     /// The signature with all faults that preceded the failure, whether or not it needs them.
-    #[doc(hidden)]
     pub fn observed(&self) -> FailureSignature {
         let kinds = self.faults.steps.iter().filter_map(FaultStep::fault_kind);
         FailureSignature {
@@ -78,7 +71,6 @@ impl Finding {
     }
 
     /// Makes this a finding about the first of the property's further failures whose symptom `is_wanted`.
-    #[doc(hidden)]
     pub fn refocus(&mut self, is_wanted: impl Fn(&str) -> bool) {
         let wanted = other_symptoms(&self.evidence)
             .find(|(symptom, _)| *symptom != self.signature.symptom && is_wanted(symptom));
@@ -96,7 +88,6 @@ impl Finding {
     }
 
     /// The last `max` of the preceding events, after up to `max` earlier disturbances.
-    #[doc(hidden)]
     pub fn last_events(&self, max: usize) -> Vec<&RunEvent> {
         let (early, late) =
             (self.nearest_events).split_at(self.nearest_events.len().saturating_sub(max));

@@ -3,9 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::outcome_history::*;
-
 /// A linearizability counterexample: a subset of a history's operations, with their original
 /// timestamps, that has no valid order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

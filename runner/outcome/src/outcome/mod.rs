@@ -3,7 +3,6 @@
 //!
 //! Checkers produce these types, and report writers render them.
 
-#[doc(hidden)]
 pub mod cause;
 pub mod event;
 pub mod excerpt;
@@ -11,11 +10,9 @@ pub mod exercise;
 pub mod finding;
 pub mod heap_size;
 pub mod history;
-#[doc(hidden)]
 pub mod init_event;
 pub mod model;
 pub mod signature;
-#[doc(hidden)]
 pub mod store;
 pub mod summary;
 pub mod text;
@@ -31,6 +28,3 @@ pub use model::{
     NodeSummary, PropertyKind, PropertyOrigin, PropertyResult, ReportAttachment, ReportDocument,
     ReportExitStatus, RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
-
-#[doc(hidden)]
-pub use crate::compat::outcome::*;

@@ -13,9 +13,6 @@ use super::finding::Finding;
 use super::history::{CycleStep, HistoryExcerpt};
 pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
 
-#[doc(hidden)]
-pub use crate::compat::outcome_model::*;
-
 /// The schema version of `report.json`. It increases when a field is removed or changes its
 /// meaning, but not when an optional field is added.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -93,7 +90,6 @@ impl ReportDocument {
 }
 
 /// Makes names unique by appending ` #2`, ` #3` and so on to repeats.
-#[doc(hidden)]
 pub fn deduplicate_names(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut uses: BTreeMap<String, u32> = BTreeMap::new();
     let mut unique: Vec<String> = Vec::new();

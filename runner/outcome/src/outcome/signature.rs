@@ -11,13 +11,10 @@ use super::cause::is_sole;
 use super::text::cut;
 
 /// Starts the label of evidence for a further failure of the property. The symptom follows.
-#[doc(hidden)]
 pub const ALSO: &str = "also ";
 /// The symptom of all failures of a property in one run beyond those that are told apart.
-#[doc(hidden)]
 pub const OTHERS: &str = "further failures";
 /// Starts the symptom of a server's failed check of its data. In files of eecdd3a2, it is the whole symptom.
-#[doc(hidden)]
 pub const DAMAGED_DATA: &str = "damaged data";
 const MAX_TEMPLATE_BYTES: usize = 160;
 /// At one site, these faults all interrupt the same step of a program.
@@ -44,20 +41,17 @@ pub struct FailureSignature {
 
 impl FailureSignature {
     /// Whether it stands for any number of causes, so that no suppression may cover it.
-    #[doc(hidden)]
     pub fn is_catch_all(&self) -> bool {
         self.symptom == OTHERS
     }
 
     /// Whether nothing is known besides the property.
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether this cause explains `failure`, which lists all faults that preceded it. A fault that was not
     /// aimed at a site may have hit any.
-    #[doc(hidden)]
     pub fn explains(&self, failure: &Self) -> bool {
         let sites = self.site.as_ref().zip(failure.site.as_ref());
         let is_crash = |kind: &String| CRASHES.contains(&kind.as_str());
@@ -84,7 +78,6 @@ impl fmt::Display for FailureSignature {
 }
 
 /// The further failures that `evidence` lists, each as its symptom and a summary.
-#[doc(hidden)]
 pub fn other_symptoms(evidence: &[Evidence]) -> impl Iterator<Item = (&str, &str)> {
     evidence
         .iter()
@@ -92,7 +85,6 @@ pub fn other_symptoms(evidence: &[Evidence]) -> impl Iterator<Item = (&str, &str
 }
 
 /// The words of a line, without those that have digits, such as times, IDs and addresses.
-#[doc(hidden)]
 pub fn template(line: &str) -> String {
     let words = line.split(|letter: char| !letter.is_alphanumeric());
     let fixed = words.filter(|word| !word.is_empty() && !word.contains(char::is_numeric));
@@ -100,7 +92,6 @@ pub fn template(line: &str) -> String {
 }
 
 /// The [`template`] of a line, cut to a length that suits a symptom.
-#[doc(hidden)]
 pub fn short_template(line: &str) -> String {
     let mut text = template(line);
     cut(&mut text, MAX_TEMPLATE_BYTES);

@@ -118,7 +118,6 @@ pub fn is_hidden(character: char) -> bool {
 
 /// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM and APC strings).
 /// Stops once the result exceeds `max_chars` characters.
-#[doc(hidden)]
 // Every console line passes here, so it is compiled with its optimized caller.
 #[inline]
 pub fn without_escapes(text: &str, max_chars: usize) -> String {
@@ -187,7 +186,6 @@ pub fn shell_line<S: AsRef<str>>(arguments: &[S]) -> String {
 }
 
 /// A path as an argument of a command. One that starts with a dash would be taken for an option.
-#[doc(hidden)]
 pub fn path_argument(path: impl AsRef<std::path::Path>) -> String {
     let path = path.as_ref().to_string_lossy();
     match path.starts_with('-') {

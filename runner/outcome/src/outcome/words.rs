@@ -93,7 +93,6 @@ fn plain_field((name, value): (&String, &Value)) -> Option<String> {
 impl InjectedFault {
     /// The fault as a sentence, such as "db was killed for 1.7 s". `lasted_ns` overrides its planned
     /// duration.
-    #[doc(hidden)]
     pub fn in_words(&self, lasted_ns: Option<u64>) -> String {
         let named = &self.details.named;
         let mut sentence = self.effect();
@@ -114,7 +113,7 @@ impl InjectedFault {
         sentence + &named.get("call").and_then(trigger).unwrap_or_default()
     }
 
-    #[doc(hidden)]
+    /// Describes one of the fault's named details.
     pub fn plain_detail(&self, (name, value): (&String, &Value)) -> Option<String> {
         match value.as_str().and_then(percent_of_ppb) {
             Some(percent) if self.class == "clock" => Some(format!("{name} {percent}")),
@@ -181,7 +180,6 @@ impl InjectedFault {
     }
 
     /// The node that had the fault's `role`: its only target, or the first that is alone on its side.
-    #[doc(hidden)]
     pub fn subject(&self) -> Option<&str> {
         let Some(sides) = self.details.named.get("sides") else {
             let [only] = &self.affected_nodes[..] else {

@@ -71,7 +71,6 @@ impl<'a> BranchExecutor<'a> {
     ///
     /// # Errors
     /// A world cannot be built or fails, or `stop` returned a reason.
-    #[doc(hidden)]
     pub fn from_start(
         spec: ClusterSpec<'a>,
         start: Option<&UncachedStart>,
@@ -137,7 +136,6 @@ impl<'a> BranchExecutor<'a> {
     }
 
     /// Divides the workers among at most `parts` executors, which share the snapshot cache.
-    #[doc(hidden)]
     pub fn split(mut self, parts: usize) -> Vec<Self> {
         let parts = parts.clamp(1, self.runners.len());
         let part = |left| Self {

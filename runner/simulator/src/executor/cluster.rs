@@ -36,7 +36,6 @@ pub struct ClusterSpec<'a> {
 
 impl<'a> ClusterSpec<'a> {
     /// A whole run of the cluster, without packet captures.
-    #[doc(hidden)]
     pub fn run_task(&self) -> RunTask<'a> {
         RunTask {
             plan: self.plan,
@@ -53,7 +52,6 @@ impl<'a> ClusterSpec<'a> {
     /// Starts the cluster in a way that an executor and later runs can share, unless there is no cache or it
     /// has that start. Packets are captured in `scratch`. The inner error says how the run ended if the
     /// cluster never became ready.
-    #[doc(hidden)]
     pub fn start_for_cache(
         &self,
         scratch: &Path,

@@ -17,20 +17,20 @@
 //! `docs/design/search.md` explains the design.
 
 mod assertions;
-pub(crate) mod batch;
+pub mod batch;
 mod branches;
 mod cluster;
-pub(crate) mod interface;
-pub(crate) mod ordered;
+pub mod interface;
+pub mod ordered;
 mod own_start;
-pub(crate) mod pool;
+pub mod pool;
 mod request;
 mod result;
-pub(crate) mod runs;
+pub mod runs;
 mod snapshot_cache;
 mod task;
 mod trials;
-pub(crate) mod wire;
+pub mod wire;
 
 pub use assertions::AssertionCounts;
 pub use batch::execute_all;

@@ -26,19 +26,15 @@ pub struct BranchRequest {
     pub list_sites: bool,
     /// The start of a search's branch. A worker's result must end between it and the segment's end.
     #[serde(default)]
-    #[doc(hidden)]
     pub start_ns: Option<u64>,
     /// Whether the branch continues past failures that leave all programs running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub survives_failures: bool,
     /// The coverage edges to list among the call sites.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub observed_edges: Option<Vec<u32>>,
     /// If set, the branch begins with another start of the cluster instead of the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub own_start: Option<StartSpec>,
 }
 

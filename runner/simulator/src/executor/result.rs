@@ -56,23 +56,18 @@ pub struct BranchResult {
     pub peaks: Vec<PeakState>,
     /// What is known about each of the summary's failures.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub causes: BTreeMap<String, ObservedFailure>,
     /// The edges hit before the timeline's first fault, if the request observed edges.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub faultless_edges: Vec<u32>,
     /// In an exhaustive search, the ways in which it changed something outside the mounted disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub outside_routes: Vec<u64>,
     /// Whether the cluster was ready before the crash that the request put into its start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub missed_start_crash: bool,
     /// The most threads that a server had at once, if the request asked for call sites. Zero if unknown.
     #[serde(default)]
-    #[doc(hidden)]
     pub most_threads: u64,
 }
 
@@ -225,7 +220,6 @@ impl BranchResult {
     }
 
     /// Checks that a deserialized result could be that of `request`.
-    #[doc(hidden)]
     pub fn validate(&self, request: &BranchRequest) -> io::Result<()> {
         let summary = &self.summary;
         let is_inside = |start_ns| (start_ns..=request.segment.until_ns).contains(&summary.at_ns);

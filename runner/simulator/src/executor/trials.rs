@@ -54,7 +54,6 @@ impl TrialBatchResult {
     /// Runs `trials` until the first one that violates `property` with `symptom` is known. `None` stands for
     /// a trial that cannot be run. Trials after the first violation are cancelled and do not count, so the
     /// result does not depend on the number of workers.
-    #[doc(hidden)]
     pub fn find_first(
         executor: &mut dyn Executor<TrialRequest>,
         trials: &[Option<TrialRequest>],
@@ -160,7 +159,6 @@ impl TrialExecutor {
 
     /// Lets each trial skip the beginning that it shares with the last failed one. That costs memory, pays
     /// for long runs, and does not change any result.
-    #[doc(hidden)]
     pub const fn share_beginnings(&mut self) {
         self.leaves_trails = true;
     }

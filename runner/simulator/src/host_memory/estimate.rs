@@ -20,8 +20,8 @@ const TYPICAL_NODE_BYTES: u64 = 48 << 20;
 
 /// An error from the memory check that precedes a run.
 #[derive(Debug, Error, Diagnostic)]
-#[doc(hidden)]
 pub enum MemoryRefused {
+    /// The work needs more memory than is free. Sizes are in bytes.
     #[error(
         "{subject} needs at least {} of {} for {} of guest RAM, but only {} of {} are left under {limit}",
         approximately(*needed),
@@ -35,13 +35,20 @@ pub enum MemoryRefused {
         help("use fewer nodes or give them less `memory`, or raise the limit; see docs/LIMITS.md")
     )]
     TooLarge {
+        /// What needs the memory.
         subject: String,
+        /// The estimated need.
         needed: u64,
+        /// The guests' RAM.
         guest_ram: u64,
+        /// The origin of the limit.
         limit: LimitSource,
+        /// The memory that is free under the limit.
         free: u64,
+        /// The limit.
         total: u64,
     },
+    /// The environment variable that sets the limit is invalid.
     #[error("{MEMORY_VARIABLE} is {0:?}, which is not a size")]
     #[diagnostic(
         code(chaosrun::run::memory_variable),

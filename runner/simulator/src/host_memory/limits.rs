@@ -13,7 +13,6 @@ pub(super) const MEMORY_VARIABLE: &str = "CHAOSRUN_MEMORY";
 
 /// The origin of a memory limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum LimitSource {
     /// The host's memory and swap.
     Host,

@@ -4,9 +4,9 @@
 //! Nothing in this module affects a guest. It only decides whether a run starts, how many run at
 //! once, and whether one is stopped early.
 
-pub(crate) mod estimate;
+pub mod estimate;
 mod limits;
-pub(crate) mod monitor;
+pub mod monitor;
 
 pub(crate) use estimate::concurrent_runs;
 pub(crate) use monitor::{OUT_OF_MEMORY, is_shortage, notify, shortage};

@@ -18,7 +18,6 @@ pub(crate) const OUT_OF_MEMORY: &str = "out of memory";
 
 /// The callbacks through which the monitor prints messages and exits.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct MonitorHooks {
     /// Prints a line.
     pub print: fn(&str),

@@ -60,7 +60,6 @@ fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDiv
 /// Shrinks the chain of a run that will not be compared to the links that its report quotes: the
 /// last one, and the first one at or after each verdict. This saves memory in a sweep, which holds
 /// the outcomes of all its runs.
-#[doc(hidden)]
 pub fn keep_reported_links(outcome: &mut RunOutcome) {
     let chain = std::mem::take(&mut outcome.chain);
     let moments = outcome
@@ -100,7 +99,6 @@ pub fn compare(first: &[StateHash], second: &[StateHash]) -> ReplayResult {
 
 /// Compares runs with their replays as soon as both have ended, so that a sweep need not keep their chains.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct ReplayPairs(Mutex<BTreeMap<usize, ReplayPair>>);
 
 #[derive(Debug)]
@@ -111,7 +109,6 @@ enum ReplayPair {
 
 impl ReplayPairs {
     /// Adds the chain of either run of the pair with this number.
-    #[doc(hidden)]
     pub fn add(&self, number: usize, chain: &[StateHash]) {
         let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let pair = match pairs.remove(&number) {
@@ -122,7 +119,6 @@ impl ReplayPairs {
     }
 
     /// Takes the comparison of a pair, if both of its chains were added.
-    #[doc(hidden)]
     pub fn take(&self, number: usize) -> Option<ReplayResult> {
         let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match pairs.remove(&number)? {

@@ -3,7 +3,7 @@
 
 pub mod compare;
 mod restore_stress;
-pub(crate) mod timeline;
+pub mod timeline;
 
 pub use restore_stress::run_with_restores;
 pub use timeline::ReplayTimeline;

@@ -6,9 +6,9 @@
 //! window's start, and left by restoring that start, so inspection never changes the run.
 //! Deliberate changes go into a *diversion* (as in rr), which is discarded on returning to the run.
 
-pub(crate) mod hits;
-pub(crate) mod observe;
-pub(crate) mod transitions;
+pub mod hits;
+pub mod observe;
+pub mod transitions;
 
 use chaosrun_vmm::machine::{Machine, StateHash};
 use chaosrun_vmm::time::VirtTime;
@@ -137,7 +137,6 @@ impl<'a> ReplayTimeline<'a> {
 
     /// Like [`new`](Self::new), but continues from `start` if there is one, and is then positioned there.
     /// Start-up is executed only if a seek leads into it.
-    #[doc(hidden)]
     pub fn from_cache(
         setup: RunSetup<'a>,
         start: Option<CachedStart>,

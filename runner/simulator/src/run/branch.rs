@@ -25,12 +25,12 @@ use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork}
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use super::suspects::RestSnapshots;
 use crate::host_memory::is_shortage;
-use crate::internal::SharedProbe;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
+use crate::replay::timeline::observe::SharedProbe;
 
 /// A world that repeatedly restores a snapshot and runs one branch from it.
 pub struct BranchRunner<'a> {

@@ -22,22 +22,26 @@ const LATER_FLUSHES: u32 = 6;
 /// So many of a site's first reads that return data each count. The later ones count as one.
 const FIRST_READS: u32 = 4;
 
+/// The context of a call, which distinguishes the visits of one site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct CallContext {
     /// It has 15 bits.
     pub hash: u16,
     /// How many of the faults there are errors. They come last.
     pub errors: u64,
+    /// The kind of context.
     pub class: ContextClass,
 }
 
+/// The kinds of [`CallContext`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[doc(hidden)]
 pub enum ContextClass {
+    /// The first visit of the site.
     First,
+    /// A later visit.
     Later,
+    /// A visit during recovery.
     Recovery,
     /// It counts only if its site handles the error, and so has no other context.
     AfterError,

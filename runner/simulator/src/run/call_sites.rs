@@ -36,27 +36,24 @@ pub struct SiteVisit {
     pub transition: Option<u32>,
     /// Whether the call's file is outside the node's mounted disks, where durable state is expected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub is_peripheral: bool,
     /// Set in an exhaustive search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub context: Option<CallContext>,
 }
 
 impl SiteVisit {
-    #[doc(hidden)]
+    /// Identifies the site, together with its transition and context.
     pub fn key(&self) -> u64 {
         visit_key(&self.event, self.transition, self.context)
     }
 
-    #[doc(hidden)]
+    /// Whether the site is a coverage edge rather than a call.
     pub fn is_edge(&self) -> bool {
         self.event.call.kind == CallKind::Edge
     }
 
     /// Checks a deserialized visit from a timeline that ends at `end_ns`.
-    #[doc(hidden)]
     pub fn validate(&self, end_ns: u64) -> io::Result<()> {
         require(self.probes > 0, "a call site has no faults to try")?;
         require(

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chaosrun_artifact::node_image::programs::program_pages;
 use chaosrun_vmm::disk::{DiskBacking, DiskBase, DiskConfig, DiskError, LATENCY, VirtualDisk};
 use chaosrun_vmm::engine::{CoverageScope, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::Interleaving;
@@ -20,15 +21,11 @@ use chaosrun_vmm::world::{
 
 use super::logs::captures::{self, PartialCaptures};
 use super::snapshot::{EventLog, StoredRun};
-use crate::artifact::internal::program_pages;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{
     self, CpuLevel, EngineSetting, InterleaveSpec, NetworkSpec, NodeSpec, TopologySpec,
 };
-
-#[doc(hidden)]
-pub use crate::compat::run_cluster::*;
 
 const SECOND_NS: i64 = 1_000_000_000;
 

@@ -9,7 +9,6 @@ use crate::outcome::signature::FailureSignature;
 
 /// A fault that a search injected at a call site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ProbedSite {
     /// The kind of fault.
     pub fault: String,
@@ -19,8 +18,8 @@ pub struct ProbedSite {
 
 /// A violation, with the faults that preceded it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ObservedFailure {
+    /// The symptom of the violation.
     pub symptom: String,
     /// The kinds of all those faults.
     pub faults: BTreeSet<String>,
@@ -32,6 +31,7 @@ pub struct ObservedFailure {
     /// How unusual the probes are, in an exhaustive search. The least such timeline becomes the finding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strength: Option<u64>,
+    /// The faults that probably caused it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspects: Option<SuspectedFaults>,
 }

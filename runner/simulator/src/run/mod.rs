@@ -12,31 +12,30 @@
 
 mod activity;
 mod branch;
-pub(crate) mod call_contexts;
-pub(crate) mod call_sites;
+pub mod call_contexts;
+pub mod call_sites;
 mod canary;
 pub mod cluster;
 mod collect;
 mod controller;
-pub(crate) mod costs;
+pub mod costs;
 mod decisions;
 mod early_checks;
 mod exhaustive_probe;
-pub(crate) mod failure;
-#[doc(hidden)]
+pub mod failure;
 pub mod fuzz;
-pub(crate) mod hash_chain;
+pub mod hash_chain;
 pub mod injector;
-pub(crate) mod logs;
-pub(crate) mod monitor;
+pub mod logs;
+pub mod monitor;
 pub mod observed;
-pub(crate) mod outcome;
-pub(crate) mod outside_changes;
+pub mod outcome;
+pub mod outside_changes;
 mod peaks;
 mod simulation;
 pub mod snapshot;
-pub(crate) mod suspects;
-pub(crate) mod tape_policy;
+pub mod suspects;
+pub mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
 pub use call_sites::SiteVisit;
@@ -47,7 +46,6 @@ pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
 pub use peaks::PeakState;
 pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
 pub(crate) use snapshot::RunTrail;
-#[doc(hidden)]
 pub use snapshot::UncachedStart;
 pub use snapshot::{
     BranchSnapshot, CachedStart, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun,
@@ -60,9 +58,6 @@ pub(crate) use tape_policy::TapePolicy;
 use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};
 use chaosrun_vmm::tape::{Tape, TapeRedraw};
-
-#[doc(hidden)]
-pub use crate::compat::run::*;
 
 /// The machine model of a plan.
 ///

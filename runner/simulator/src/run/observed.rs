@@ -37,7 +37,6 @@ impl ObservedValue {
 
 /// Whether a published name is the numeric guidance of an Antithesis SDK. Those send only new extremes, so
 /// the value describes the program only at the moment when it changes.
-#[doc(hidden)]
 pub fn is_high_water_mark(name: &str) -> bool {
     name.ends_with(" (x1000)")
 }

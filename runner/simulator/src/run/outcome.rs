@@ -147,7 +147,6 @@ impl RunOutcome {
     }
 
     /// Checks that a deserialized outcome has the nodes of `plan`, and no events after its end.
-    #[doc(hidden)]
     pub fn validate(&self, plan: &Plan) -> io::Result<()> {
         let count = plan.nodes.len();
         let lengths = [

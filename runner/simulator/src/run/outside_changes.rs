@@ -2,7 +2,7 @@
 //! crash test has taken for a program of the host.
 
 mod async_io;
-pub(crate) mod host_files;
+pub mod host_files;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,9 @@ use twox_hash::XxHash3_64;
 
 use self::async_io::RingQueues;
 use self::host_files::host_files;
-use crate::internal::ThreadTransition;
 use crate::outcome::text::line;
 use crate::plan::Plan;
+use crate::replay::timeline::transitions::ThreadTransition;
 
 pub(super) const RAX: usize = 0;
 
@@ -32,8 +32,8 @@ pub(crate) struct OutsideContext {
 
 /// Collects the outside changes of one node.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct OutsideChangeProbe {
+    /// The mount points of the node's disks.
     pub mounts: Vec<String>,
     /// The paths on the disks that are named like the [`host_files()`], each with the last call that used it.
     pub namesakes: Vec<(PathBuf, Option<ThreadTransition>)>,
@@ -47,7 +47,7 @@ pub struct OutsideChangeProbe {
 }
 
 impl OutsideChangeProbe {
-    #[doc(hidden)]
+    /// A probe for the node with this index.
     pub fn new(plan: &Plan, node: usize) -> Self {
         let disks = plan.nodes[node].disks.iter();
         let mut probe = Self {

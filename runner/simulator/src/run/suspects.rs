@@ -22,12 +22,12 @@ const MAX_SNAPSHOTS: usize = 32;
 
 /// The faults of a failed timeline, and the part of it in which the damage was probably done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct SuspectedFaults {
     /// The events of all faults.
     pub events: Vec<RunEvent>,
     /// When the cluster was ready. The other times are relative to this one.
     pub ready_ns: u64,
+    /// When the quiet period began.
     pub quiet_ns: u64,
     /// The tests passed at its start, and failed at its end.
     pub span_ns: Range<u64>,

@@ -13,10 +13,12 @@ const EDGE_PHASE: u32 = 1_000;
 
 /// A fault at the next call of a node at a site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct SiteProbe {
+    /// The index of the node.
     pub node: usize,
+    /// The call site.
     pub site: u32,
+    /// When the fault strikes, relative to the call.
     pub phase: CallPhase,
     /// Whether the site is a coverage edge.
     pub is_edge: bool,
@@ -33,7 +35,6 @@ pub(super) const fn phase_number(phase: CallPhase) -> u32 {
 }
 
 /// Access to the search policy of a [`Tape`].
-#[doc(hidden)]
 pub trait TapePolicy {
     /// Whether the fault injector draws faults in storms (correlated bursts) instead of independently.
     fn storms_enabled(&self) -> bool;
@@ -58,6 +59,7 @@ pub trait TapePolicy {
     /// The probe that is armed when the fault seed takes effect.
     fn probe(&self) -> Option<SiteProbe>;
 
+    /// Sets the [probe](Self::probe).
     fn set_probe(&mut self, probe: SiteProbe);
 
     /// Gives `topic` its own seed, and cancels the old seed's PCT pass, probe or early quiet period.

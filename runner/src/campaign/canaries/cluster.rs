@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{CanaryResult, SideRunner};
-
-use crate::outcome::FindingKind;
-use crate::outcome::cause::FailureCause;
-use crate::outcome::model::{PropertyKind, PropertyOrigin, Verdict};
-use crate::plan::fault::{
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_language::plan::fault::{
     Canary, CanaryHarm, ConnectionFilter, FaultEffect, FaultSpec, FaultTarget, FaultTrigger,
     NodePick, OperationAction, ScheduledFaults,
 };
-use crate::plan::model::EngineSetting;
-use crate::plan::property::PropertyCheck;
-use crate::plan::workload::RecoveryGoal;
-use crate::plan::{NodeRole, Plan};
-use crate::property::CheckResult;
+use chaosrun_language::plan::model::EngineSetting;
+use chaosrun_language::plan::property::PropertyCheck;
+use chaosrun_language::plan::workload::RecoveryGoal;
+use chaosrun_language::plan::{NodeRole, Plan};
+use chaosrun_outcome::outcome::FindingKind;
+use chaosrun_outcome::outcome::cause::FailureCause;
+use chaosrun_outcome::outcome::model::{PropertyKind, PropertyOrigin, Verdict};
+
+use super::{CanaryResult, SideRunner};
 
 const ROLLBACK_NS: u64 = 3_000_000_000;
 /// Canaries strike as the quiet period begins, if the run lasts this long before and after that.

@@ -1,11 +1,11 @@
 //! The canaries of a crash test, whose driver harms the store's files between the load and the check.
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::DecisionSpec;
+use chaosrun_language::plan::property::PropertyCheck;
 use chaosrun_protocol::store::StoreCanary;
 
 use super::{CanaryResult, SideRunner};
-use crate::plan::Plan;
-use crate::plan::model::DecisionSpec;
-use crate::plan::property::PropertyCheck;
 
 const COMPARE: &str = "have the check compare the files with what the program has printed";
 const READ_FILES: &str = "have the check read the files, and fail if they are wrong";

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use chaosrun_artifact::internal::apply_lock;
+use chaosrun_artifact::lock::apply_lock;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_language::plan::CompiledPlan;
+use chaosrun_language::plan::lock::ScenarioLock;
+use chaosrun_language::scenario::codes;
+use chaosrun_language::scenario::diag::Diag;
+use chaosrun_language::scenario::source::SourceMap;
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 
 use super::CheckOptions;
-use crate::artifact::{ArtifactProgress, ArtifactStore};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::plan::CompiledPlan;
-use crate::plan::lock::ScenarioLock;
-use crate::scenario::codes;
-use crate::scenario::diag::Diag;
-use crate::scenario::source::SourceMap;
 
 /// Like [`ScenarioLock::find`]. With `no_build`, a lock must not be a link, which could lead to any file.
 pub(crate) fn find(

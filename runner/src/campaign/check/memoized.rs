@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::artifact::HostFiles;
-use crate::plan::artifacts::{
+use chaosrun_artifact::HostFiles;
+use chaosrun_language::plan::artifacts::{
     ArtifactLookupError, ArtifactResolver, CargoPackage, ImageRequest, ResolvedImage,
 };
-use crate::plan::model::Artifact;
+use chaosrun_language::plan::model::Artifact;
 
 type ByPath<T> = RefCell<BTreeMap<PathBuf, T>>;
 

@@ -1,11 +1,11 @@
 //! The promises of a `tolerates` block that no fault has tested, and lags that ended too early.
 
-use chaosrun_simulator::internal::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};
+use chaosrun_language::plan::fault::FaultGenerator;
+use chaosrun_language::scenario::vocab::{ClockKind, DiskKind, FaultKind, NodeKind};
+use chaosrun_outcome::outcome::time::thousands;
+use chaosrun_simulator::run::injector::ledger::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};
 
 use super::{ExerciseAudit, ShortfallWeight};
-use crate::outcome::time::thousands;
-use crate::plan::fault::FaultGenerator;
-use crate::scenario::vocab::{ClockKind, DiskKind, FaultKind, NodeKind};
 
 pub(super) fn is_upgrade(generator: &FaultGenerator) -> bool {
     (generator.sizes.as_ref()).is_some_and(|sizes| sizes.upgrade.is_some())

@@ -9,7 +9,18 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use chaosrun_simulator::internal::execute_runs;
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::EngineSetting;
+use chaosrun_outcome::outcome::Verdict;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_outcome::outcome::time::counted;
+use chaosrun_simulator::executor::runs::execute_runs;
+use chaosrun_simulator::executor::{
+    ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
+    TrialRequest,
+};
+use chaosrun_simulator::run::RunOutcome;
 
 use super::suspects::spelled_out;
 use crate::campaign::error::Classify;
@@ -19,22 +30,11 @@ use crate::campaign::recompile::compile_derived;
 use crate::campaign::remote::Dispatcher;
 use crate::campaign::variations::phase_start;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
-use crate::executor::{
-    ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
-    TrialRequest,
-};
 use crate::explore::burst::CrashBurst;
 use crate::explore::minimize::{
     BatchOutcome, DenseLayout, Minimized, minimize_frugally, minimize_timeline,
 };
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
-use crate::outcome::Verdict;
-use crate::outcome::text::short_line;
-use crate::outcome::time::counted;
-use crate::plan::Plan;
-use crate::plan::model::EngineSetting;
-use crate::property::CheckResult;
-use crate::run::RunOutcome;
 
 /// The extra time that a trial gets to fail after its last fault, in nanoseconds.
 const EXTRA_TIME_NS: u64 = 1_000_000_000;
@@ -290,7 +290,7 @@ impl FindingMinimizer<'_> {
             fault.at_ns + fault.cue.as_ref().map_or(0, |_| fault.at_ns / 2)
         });
         Some(TrialRequest {
-            tape: crate::run::tape(&plan, candidate.seed),
+            tape: chaosrun_simulator::run::tape(&plan, candidate.seed),
             plan,
             most_ns: tail_ns.map_or(u64::MAX, |tail_ns| tail_ns + last_ns),
         })
@@ -376,7 +376,10 @@ impl FindingMinimizer<'_> {
         let images = sweep.bundler.images.derive(self.campaign, &compiled).ok()?;
         let mut plan = compiled.plan;
         plan.run.stop_on_failure = !self.finding.continued;
-        let requests = [RunRequest::new(crate::run::tape(&plan, candidate.seed))];
+        let requests = [RunRequest::new(chaosrun_simulator::run::tape(
+            &plan,
+            candidate.seed,
+        ))];
         let spec = ClusterSpec {
             plan: &plan,
             images: &images,

@@ -3,7 +3,10 @@
 //! Most such failures need one fault. Each run of a stack is expensive, so the run that tries a fault alone
 //! is also the one from which its report is written.
 
-use chaosrun_simulator::internal::SuspectedFaults;
+use chaosrun_checkers::property::CheckResult;
+use chaosrun_outcome::outcome::model::RunReport;
+use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_simulator::run::suspects::SuspectedFaults;
 
 use crate::campaign::CampaignError;
 use crate::campaign::finding::FindingCandidate;
@@ -11,9 +14,6 @@ use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::recompile::compile_derived;
 use crate::explore::minimize::{Minimized, single_fault_candidates};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
-use crate::outcome::model::RunReport;
-use crate::outcome::text::short_line;
-use crate::property::CheckResult;
 
 /// The timeline of a finding with explicit faults.
 pub(super) fn spelled_out(

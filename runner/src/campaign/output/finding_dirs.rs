@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_outcome::outcome::time::counted;
+
 use super::RECORDING_FILE;
 use super::job_files::ISLANDS_DIR;
 use super::{DOCUMENTS, OutputDir, OutputError, OutputManifest, SCENARIO, SEARCH_FILES};
 use super::{adopt, manifest, writing};
 use crate::campaign::context::Campaign;
-use crate::outcome::signature::FailureSignature;
-use crate::outcome::time::counted;
 use crate::recording;
 
 const FINDINGS_DIR: &str = "findings";

@@ -4,9 +4,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use chaosrun_outcome::outcome::finding::Finding;
 use serde::Serialize;
 
-use crate::outcome::finding::Finding;
 use crate::recording::read_bounded;
 
 /// Enough for `chaosrun-out/SCENARIO/VARIANT/findings/001`.

@@ -11,12 +11,13 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use chaosrun_judge::report::write::PARTIAL_PREFIX;
+
 use super::adopt;
 use super::job_files::file_names;
-use crate::report::write::PARTIAL_PREFIX;
 
 /// The manifest's file name. Each line is a JSON string with a path relative to the directory.
-const NAME: &str = crate::artifact::OUTPUT_MANIFEST;
+const NAME: &str = chaosrun_artifact::OUTPUT_MANIFEST;
 
 pub(crate) struct OutputManifest {
     dir: PathBuf,

@@ -6,16 +6,17 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Component, Path};
 
+use chaosrun_checkers::property::history_file;
+use chaosrun_judge::report::events::EventWriter;
+use chaosrun_judge::report::timeline::RunTimeline;
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::model::{PropertyOrigin, PropertyResult, RunReport};
+use chaosrun_outcome::outcome::summary::ReportAttachment;
+use chaosrun_simulator::run::RunOutcome;
+
 use super::RECORDING_FILE;
 use super::{OutputDir, OutputError};
-use crate::outcome::model::{PropertyOrigin, PropertyResult, RunReport};
-use crate::outcome::summary::ReportAttachment;
-use crate::plan::Plan;
-use crate::property::history_file;
 use crate::recording::{self, Recording};
-use crate::report::events::EventWriter;
-use crate::report::timeline::RunTimeline;
-use crate::run::RunOutcome;
 
 /// The result of writing a run's files.
 #[derive(Debug, Default)]

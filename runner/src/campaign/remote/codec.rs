@@ -5,20 +5,22 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use chaosrun_simulator::internal::{MAX_CAPTURE_BYTES, pack, require, unpack};
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::wire::{pack, unpack};
+use chaosrun_simulator::executor::{
+    BranchRequest, BranchResult, ExecutorError, Request, RunRequest, TrialRequest,
+};
+use chaosrun_simulator::run::logs::captures::MAX_CAPTURE_BYTES;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
+use chaosrun_simulator::validation::require;
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::campaign::output::capture_names;
-use crate::executor::{
-    BranchRequest, BranchResult, ExecutorError, Request, RunRequest, TrialRequest,
-};
 use crate::explore::islands::epoch::{EpochRequest, EpochResult};
 use crate::explore::search::exchange::EpochReport;
-use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome};
 
 /// The type of a job's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

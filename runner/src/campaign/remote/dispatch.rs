@@ -6,13 +6,15 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use chaosrun_distributed::{JobEvent, RemoteJob};
-use chaosrun_simulator::internal::{NO_PROGRESS, lock, pack};
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::executor::batch::lock;
+use chaosrun_simulator::executor::interface::NO_PROGRESS;
+use chaosrun_simulator::executor::wire::pack;
+use chaosrun_simulator::executor::{ClusterSpec, Executor, RequestQueue, Response, execute_all};
 
 use super::WorkerFleet;
 use super::codec::{ExecutorSetup, JobInput, PortableRequest, frame};
 use crate::campaign::{BootMode, clock};
-use crate::executor::{ClusterSpec, Executor, RequestQueue, Response, execute_all};
-use crate::plan::Plan;
 
 /// How often cancellation and the number of workers are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

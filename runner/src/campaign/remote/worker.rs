@@ -5,29 +5,31 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_distributed::{
     ArtifactId, DistributedError, JobLease, ServerOptions, WorkerClient, WorkerClientOptions,
 };
+use chaosrun_language::plan::Plan;
+use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_sandbox::SandboxPolicy;
-use chaosrun_simulator::internal::{concurrent_runs, lock, unpack};
+use chaosrun_simulator::executor::batch::lock;
+use chaosrun_simulator::executor::wire::unpack;
+use chaosrun_simulator::executor::{
+    BranchExecutor, CacheHint, ClusterSpec, Executor, RequestQueue, Response, RunExecutor,
+    TrialExecutor,
+};
+use chaosrun_simulator::host_memory::estimate::concurrent_runs;
+use chaosrun_simulator::host_memory::snapshot_budget;
+use chaosrun_simulator::run::RunProgress;
 use chaosrun_vmm::world::BootCache;
 use tempfile::TempDir;
 
 use super::codec::{ExecutorSetup, JobInput, JobKind, PortableRequest, unframe};
 use super::{build_identity, check_engines, classified, note_sink};
-use crate::artifact::node_image::NodeImage;
 use crate::campaign::sandbox::allow_server;
 use crate::campaign::{Campaign, CampaignError, clock};
-use crate::executor::{
-    BranchExecutor, CacheHint, ClusterSpec, Executor, RequestQueue, Response, RunExecutor,
-    TrialExecutor,
-};
 use crate::explore::islands::epoch::EpochExecutor;
-use crate::host_memory::snapshot_budget;
-use crate::outcome::text::short_line;
-use crate::plan::Plan;
 use crate::recording::Bundle;
-use crate::run::RunProgress;
 
 /// How often a waiting thread checks whether it should stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,14 +1,15 @@
 //! The part of a search's report about branches that were not fully checked.
 
+use chaosrun_language::plan::workload::IDLE_PROGRAM;
+use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::text::{path_argument, shell_line};
+use chaosrun_outcome::outcome::time::{counted, human_duration};
+
 use crate::campaign::output::{OutputError, UNCHECKED_FILE};
 use crate::campaign::rehearsal::files_in_memory;
 use crate::campaign::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
-use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::text::{path_argument, shell_line};
-use crate::outcome::time::{counted, human_duration};
-use crate::plan::workload::IDLE_PROGRAM;
 
 /// Adds the search's inconclusive branches to `report`, and writes the first one as a scenario. A branch that
 /// would be an error as a plain run is an error here too, unless a property has failed anyway.

@@ -8,7 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use chaosrun_simulator::internal::lock;
+use chaosrun_simulator::executor::batch::lock;
+use chaosrun_simulator::executor::{
+    Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck,
+};
+use chaosrun_simulator::run::{RunError, RunProgress};
 use serde_bytes::ByteBuf;
 
 use crate::campaign::error::Classify;
@@ -18,14 +22,11 @@ use crate::campaign::remote::codec::{frame, unframe};
 use crate::campaign::site::JobSite;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, ErrorClass};
+use crate::explore::driver::RoundCallback;
 use crate::explore::islands::epoch::{EpochRequest, EpochResult, IslandState};
 use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
-use crate::explore::search::exchange::EpochReport;
-
-use crate::executor::{Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck};
-use crate::explore::driver::RoundCallback;
 use crate::explore::search::Search;
-use crate::run::{RunError, RunProgress};
+use crate::explore::search::exchange::EpochReport;
 
 /// The extension of the file with an epoch's report, which is written last.
 const REPORT: &str = "result";

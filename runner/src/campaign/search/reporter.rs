@@ -1,6 +1,13 @@
 //! Turns the failures that a search has recorded into numbered findings: unminimized while the search runs,
 //! and minimized once it has stopped.
 
+use chaosrun_language::plan::model::ExploreSpec;
+use chaosrun_language::scenario::vocab::FaultKind;
+use chaosrun_outcome::outcome::TriggeringCall;
+use chaosrun_outcome::outcome::model::RunReport;
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_outcome::outcome::text::short_line;
+
 use super::budget::SearchBudget;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
@@ -12,12 +19,6 @@ use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::minimize::Minimized;
 use crate::explore::search::failures::FailureCandidate;
 use crate::explore::search::{Search, Witness};
-use crate::outcome::TriggeringCall;
-use crate::outcome::model::RunReport;
-use crate::outcome::signature::FailureSignature;
-use crate::outcome::text::short_line;
-use crate::plan::model::ExploreSpec;
-use crate::scenario::vocab::FaultKind;
 
 /// A property and a signature that appear in a finding.
 struct ReportedCause {

@@ -5,7 +5,15 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::{CoverageSource, ExploreSpec};
+use chaosrun_outcome::outcome::time::counted;
 use chaosrun_protocol::port::COVERAGE_KERNEL;
+use chaosrun_simulator::executor::{
+    BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck,
+};
+use chaosrun_simulator::host_memory::snapshot_budget;
+use chaosrun_simulator::run::{RunEndReason, UncachedStart};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 
@@ -19,7 +27,6 @@ use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::remote::{Dispatcher, WorkerFleet};
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
-use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::driver::RoundCallback;
 use crate::explore::driver::drive_observed;
@@ -28,12 +35,6 @@ use crate::explore::islands::schedule::IslandProgress;
 use crate::explore::search::portfolio::Portfolio;
 use crate::explore::search::{Search, SearchSettings};
 use crate::explore::strategy::Strategy;
-use crate::host_memory::snapshot_budget;
-use crate::outcome::time::counted;
-use crate::plan::Plan;
-use crate::plan::model::{CoverageSource, ExploreSpec};
-use crate::run::RunEndReason;
-use crate::run::UncachedStart;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
@@ -81,7 +82,7 @@ impl<'a> SearchSession<'a> {
         let explore = self.explore;
         let plan = &sweep.selected.compiled.plan;
         let stop = stop_check(sweep, explore, self.budget);
-        let tape = crate::run::tape(plan, sweep.seeds[0]);
+        let tape = chaosrun_simulator::run::tape(plan, sweep.seeds[0]);
         let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
         self.persist();

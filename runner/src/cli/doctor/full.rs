@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use chaosrun_outcome::outcome::text;
 use serde::Serialize;
 
 use crate::boot::class_of_artifact;
@@ -12,7 +13,6 @@ use crate::cli::common::SandboxArgs;
 use crate::cli::progress::say;
 use crate::cli::{Exit, Failure, OrExit, VERSION, campaign};
 use crate::doctor::boots::{BootCheck, BootCheckResult, check_boots};
-use crate::outcome::text;
 
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
 #[error("cannot run the boot checks")]

@@ -1,8 +1,9 @@
 //! The names of files and operations in an explanation.
 
+use chaosrun_outcome::outcome::text::line;
+use chaosrun_outcome::outcome::time::counted;
+
 use super::{CrashStory, FileAction, FileAttribute, FileOperation, OperationForm, SpaceChange};
-use crate::outcome::text::line;
-use crate::outcome::time::counted;
 
 /// The most operations that one sentence lists.
 const MAX_LISTED: usize = 3;

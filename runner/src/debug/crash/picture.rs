@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use chaosrun_outcome::outcome::text::line;
+use chaosrun_outcome::outcome::time::{counted, thousands};
+
 use super::story::{FULL, SHORT};
 use super::{
     CrashStory, FileAction, FileAttribute, FileOperation, OperationFate, OperationForm,
     SpaceChange, StorageFault,
 };
-use crate::outcome::text::line;
-use crate::outcome::time::{counted, thousands};
 
 /// The picture has so many of the last operations, and so many earlier ones that were lost.
 const MAX_RECENT: usize = 11;

@@ -1,9 +1,10 @@
 //! The words that explain a crash or a failed call.
 
+use chaosrun_language::plan::fault::InjectableError;
+use chaosrun_outcome::outcome::text::line;
+
 use super::names::{listed, wrapped};
 use super::{FileAction, FileOperation, OperationFate, OperationForm};
-use crate::outcome::text::line;
-use crate::plan::fault::InjectableError;
 
 pub(super) const FULL: &str = InjectableError::FULL.name;
 pub(super) const SHORT: &str = InjectableError::SHORT.name;

@@ -5,10 +5,9 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use chaosrun_outcome::outcome::text::inert;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-
-use crate::outcome::text::inert;
 
 /// What stands for the script's directory.
 pub(super) const ROOT: &str = "@ROOT@";

@@ -4,12 +4,13 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
+use chaosrun_outcome::outcome::text::line;
+
 use super::files::{self, ROOT, quote};
 use super::{
     GuestEntry, GuestEntryKind, HOME_PLACE, NativeCall, NativeFault, NativeMethod, NativeStrike,
     NativeTest,
 };
-use crate::outcome::text::line;
 
 /// The keys of the workload `key-value`.
 const KEYS: u32 = 12;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::artifact::node_image::kernel_module;
-use crate::artifact::{ArtifactStore, packages};
-use crate::plan::model::NodeSpec;
+use chaosrun_artifact::node_image::kernel_module;
+use chaosrun_artifact::{ArtifactStore, packages};
+use chaosrun_language::plan::model::NodeSpec;
 
 /// Where the tools go in the guest.
 pub(crate) const TRIAL_DIRECTORY: &str = "/tmp/.trial";

@@ -4,6 +4,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use chaosrun_language::plan::fault::CallTrigger;
+use chaosrun_language::plan::workload::STORE_EVENT;
+use chaosrun_outcome::outcome::event::{FaultStage, InjectedFault, NodeLifecycle, RunEventKind};
+use chaosrun_outcome::outcome::text::line;
 use chaosrun_vmm::trace::{CallKind, CallPhase, TRAP_STOP_NS, partial_write_site};
 use serde::Deserialize;
 use syscalls::Sysno;
@@ -16,10 +20,6 @@ use crate::debug::crash::{
     CrashStory, FileAction, FileAttribute, FileOperation, StorageFault, SurvivingFiles,
     assign_fates, follow_renames, unsynced_directories,
 };
-use crate::outcome::event::{FaultStage, InjectedFault, NodeLifecycle, RunEventKind};
-use crate::outcome::text::line;
-use crate::plan::fault::CallTrigger;
-use crate::plan::workload::STORE_EVENT;
 
 /// The operations that are examined before a fault, and after a failed call.
 const MAX_BEFORE: usize = 300;

@@ -11,6 +11,9 @@ use std::io;
 use std::path::PathBuf;
 
 use chaosrun_chance::Chance;
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::counted;
+use chaosrun_simulator::guest_exec::{encode_request, run};
 use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::tape::Tape;
 use serde::Serialize;
@@ -20,9 +23,6 @@ use super::guest_calls::GuestCaller;
 use super::node_files::{NodeFileSystem, OfflineDisk};
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::guest_exec::{encode_request, run};
-use crate::outcome::text;
-use crate::outcome::time::counted;
 
 /// The maximum number of byte ranges listed per disk.
 const RANGES_MAX: usize = 16;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::in_user_mode;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
 use syscalls::Sysno;
 

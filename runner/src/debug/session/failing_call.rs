@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::ThreadTransition;
+use chaosrun_outcome::outcome::event::RunEventKind;
+use chaosrun_outcome::outcome::init_event::InitEvent;
+use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde_json::Value;
 use syscalls::Sysno;
@@ -13,8 +15,6 @@ use syscalls::Sysno;
 use super::guest_calls::call_number;
 use super::strace::written_data;
 use super::{DebugError, DebugSession, StackFrame};
-use crate::outcome::event::RunEventKind;
-use crate::outcome::init_event::InitEvent;
 
 /// How long before a failure its cause is sought.
 const LOOK_BACK_NS: u64 = 500_000_000;

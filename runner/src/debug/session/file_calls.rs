@@ -4,7 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::Path;
 
-use chaosrun_simulator::internal::ThreadTransition;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::workload::IDLE_PROGRAM;
+use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::{CallKind, TracedCall};
 use syscalls::{Errno, Sysno};
@@ -13,8 +15,6 @@ use super::guest_calls::{ARGUMENTS, RAX, RSP, call_number, error_number};
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
 use crate::debug::crash::{FileAction, FileAttribute, FileOperation, OperationForm, SpaceChange};
-use crate::plan::Plan;
-use crate::plan::workload::IDLE_PROGRAM;
 
 /// The limits on the data that is kept of one write, and of all.
 const MAX_WRITE: usize = 8 << 20;

@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use addr2line::{Loader, demangle_auto};
+use chaosrun_simulator::guest_exec::fetch;
+use chaosrun_vmm::world::World;
 use object::{Object, ObjectSegment, ObjectSymbol};
 
 use super::threads::{CodeMapping, ProcessTable, QUERY_TIMEOUT_NS};
 use super::{DebugError, DebugSession};
-use chaosrun_vmm::world::World;
-
-use crate::guest_exec::fetch;
 
 /// The maximum number of addresses listed for an ambiguous symbol.
 const MATCHES_MAX: usize = 8;
@@ -87,7 +86,7 @@ impl SymbolizedElf {
             let (from, length) = segment.file_range();
 
             // Mappings start at a page boundary.
-            chaosrun_artifact::internal::is_executable(segment)
+            chaosrun_artifact::node_image::programs::is_executable(segment)
                 && (from & !0xfff..from.saturating_add(length)).contains(&mapped.offset)
         })?;
         let at = segment

@@ -18,12 +18,16 @@ pub(crate) use connection::GdbStream;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::TcpStream;
-
 use std::rc::Rc;
 
-use chaosrun_simulator::internal::in_user_mode;
+use breakpoints::WatchedObject;
+use chaosrun_outcome::outcome::text;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::machine::Machine;
 use chaosrun_vmm::{CpuState, Watchpoint};
+use condition::AgentExpression;
+use connection::{GdbConnection, LastPacket, TLS_QUERY};
+use files::DebuggedProgram;
 use gdbstub::common::{Signal, Tid};
 use gdbstub::conn::ConnectionExt;
 use gdbstub::outputln;
@@ -45,17 +49,12 @@ use gdbstub::target::ext::monitor_cmd::{ConsoleOutput, MonitorCmd, MonitorCmdOps
 use gdbstub::target::ext::section_offsets::{Offsets, SectionOffsets, SectionOffsetsOps};
 use gdbstub::target::ext::thread_extra_info::{ThreadExtraInfo, ThreadExtraInfoOps};
 use gdbstub::target::{Target, TargetError, TargetResult};
+use registers::{GdbRegisters, GuestArch};
+use resume::ResumeAction;
 
 use super::files::guest_at;
 use super::threads::{GuestThread, ProcessTable};
 use super::{DebugError, DebugSession};
-use crate::outcome::text;
-use breakpoints::WatchedObject;
-use condition::AgentExpression;
-use connection::{GdbConnection, LastPacket, TLS_QUERY};
-use files::DebuggedProgram;
-use registers::{GdbRegisters, GuestArch};
-use resume::ResumeAction;
 
 /// The maximum packet size, in bytes.
 const PACKET_MAX: usize = 1 << 17;

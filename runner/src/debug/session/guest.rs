@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use chaosrun_simulator::internal::{WriteWatch, in_user_mode};
+use chaosrun_simulator::replay::timeline::hits::WriteWatch;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::machine::{BreakpointSet, Machine};
 use chaosrun_vmm::{ActivityState, CpuState, WatchSet};
 use iced_x86::{Decoder, DecoderOptions, Formatter, IntelFormatter};

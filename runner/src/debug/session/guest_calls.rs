@@ -7,7 +7,8 @@ use std::mem::offset_of;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use chaosrun_simulator::internal::SharedProbe;
+use chaosrun_simulator::guest_exec::encode_named_request;
+use chaosrun_simulator::replay::timeline::observe::SharedProbe;
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
 use chaosrun_vmm::world::{PowerState, World, WorldCommand};
@@ -15,7 +16,6 @@ use syscalls::Sysno;
 
 use super::threads::QUERY_TIMEOUT_NS;
 use crate::debug::crash::FileAttribute;
-use crate::guest_exec::encode_named_request;
 
 pub(super) const RAX: usize = 0;
 pub(super) const RSP: usize = 4;

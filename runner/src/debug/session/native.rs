@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use chaosrun_language::plan::model::{GuestSource, GuestSpec};
+use chaosrun_language::plan::workload::{IDLE_PROGRAM, STORE_EVENT};
+use chaosrun_outcome::outcome::event::{InjectedFault, RunEventKind};
+use chaosrun_outcome::outcome::text::shell_line;
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::trace::{CallKind, CallPhase};
 use chaosrun_vmm::world::{World, WorldEventKind};
@@ -20,10 +24,6 @@ use crate::debug::native::{
     HOME_PLACE, NativeCall, NativeFault, NativeMethod, NativeStrike, NativeTest, TRIAL_DIRECTORY,
     TrialTools,
 };
-use crate::outcome::event::{InjectedFault, RunEventKind};
-use crate::outcome::text::shell_line;
-use crate::plan::model::{GuestSource, GuestSpec};
-use crate::plan::workload::{IDLE_PROGRAM, STORE_EVENT};
 
 /// The limits on one trial.
 const TRIAL_NS: u64 = 1_800_000_000_000;

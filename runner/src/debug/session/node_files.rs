@@ -6,6 +6,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::model::{DiskSpec, Filesystem};
+use chaosrun_outcome::outcome::event::{NodeLifecycle, RunEventKind};
+use chaosrun_outcome::outcome::init_event::InitEvent;
+use chaosrun_outcome::outcome::text;
 use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::world::PowerState;
 use ext4_view::{Ext4, Ext4Read};
@@ -15,10 +19,6 @@ use syscalls::Sysno;
 use super::guest_calls::GuestCaller;
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::outcome::event::{NodeLifecycle, RunEventKind};
-use crate::outcome::init_event::InitEvent;
-use crate::outcome::text;
-use crate::plan::model::{DiskSpec, Filesystem};
 
 /// The limit on one copy, which is built in memory.
 const MAX_BYTES: u64 = 2 << 30;

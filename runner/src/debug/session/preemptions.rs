@@ -3,13 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use chaosrun_simulator::internal::in_user_mode;
+use chaosrun_outcome::outcome::text;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
+use chaosrun_simulator::run::RandomDecision;
 use chaosrun_vmm::machine::{MachineProbe, ProbedSlice};
 use serde::Serialize;
 
 use super::{DebugError, DebugSession, StackFrame};
-use crate::outcome::text;
-use crate::run::RandomDecision;
 
 /// The interval at which vCPUs are sampled around the switch, in instructions.
 const SAMPLE_INSTRUCTIONS: u64 = 50;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use chaosrun_simulator::internal::in_user_mode;
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::machine::{MachineProbe, ProbedSlice, ProbedThread};
 use framehop::x86_64::CacheX86_64;
 use serde::Serialize;
@@ -12,8 +14,6 @@ use serde::Serialize;
 use super::files::LoadedModule;
 use super::stack::{ProcessUnwinder, symbolize, unwind, unwinder_for};
 use super::{DebugError, DebugSession};
-use crate::outcome::text;
-use crate::outcome::time::human_duration;
 
 /// The CPU time between samples. It is prime, so that it does not keep in step with the guest's timers.
 const PERIOD_NS: u64 = 50_021;

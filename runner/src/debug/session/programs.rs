@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_simulator::guest_exec::{CommandOutput, encode_request, run};
 use chaosrun_vmm::world::{PowerState, World, WorldCommand, WorldError};
 use serde_json::json;
 
 use super::guest_calls::GuestCaller;
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::guest_exec::{CommandOutput, encode_request, run};
-use crate::outcome::text;
-use crate::outcome::time::human_duration;
 
 /// A script that runs one shell line and saves the environment and working directory for the next.
 /// Each line is a separate command from the host, so no shell process persists.

@@ -3,7 +3,8 @@
 
 use std::fmt::Write;
 
-use chaosrun_simulator::internal::in_user_mode;
+use chaosrun_outcome::outcome::text;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::Machine;
 use framehop::x86_64::{CacheX86_64, UnwindRegsX86_64, UnwinderX86_64};
@@ -15,7 +16,6 @@ use super::files::LoadedModule;
 use super::guest_calls::RSP;
 use super::threads::{GuestThread, ProcessTable};
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::outcome::text;
 
 /// The maximum number of frames to unwind.
 const DEPTH_MAX: usize = 200;

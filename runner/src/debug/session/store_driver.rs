@@ -4,6 +4,8 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::workload::STORE_EVENT;
+use chaosrun_outcome::outcome::event::RunEventKind;
 use chaosrun_vmm::machine::ProbedThread;
 use chaosrun_vmm::world::World;
 use syscalls::Sysno;
@@ -12,8 +14,6 @@ use super::guest_calls::{GuestCaller, call_number};
 use super::node_files::NodeFileSystem;
 use super::{DebugError, DebugSession};
 use crate::debug::native::{GuestEntry, GuestEntryKind};
-use crate::outcome::event::RunEventKind;
-use crate::plan::workload::STORE_EVENT;
 
 pub(super) const DRIVER_PROGRAM: &str = "chaosrun-guest";
 /// The limits on the files that are read at once.

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use chaosrun_simulator::internal::ThreadTransition;
+use chaosrun_outcome::outcome::text;
+use chaosrun_outcome::outcome::time::{human_duration, seconds_nanos};
+use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde::Serialize;
 use serde_json::json;
@@ -15,8 +17,6 @@ use syscalls::{Errno, Sysno};
 use super::commands::StraceOptions;
 use super::guest_calls::{GuestCaller, RAX, RSP, call_number, error_number};
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::outcome::text;
-use crate::outcome::time::{human_duration, seconds_nanos};
 pub(super) use arguments::written_data;
 
 /// The guest's process and thread ID.

@@ -5,7 +5,13 @@
 
 use std::fmt::Write;
 
-use chaosrun_simulator::internal::{SharedProbe, in_user_mode};
+use chaosrun_language::plan::model::EngineSetting;
+use chaosrun_outcome::outcome::text;
+use chaosrun_simulator::guest_exec::{
+    AddressSpaceMarker, encode_request, find_address_spaces, run,
+};
+use chaosrun_simulator::replay::timeline::observe::SharedProbe;
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::CpuState;
 use serde::Deserialize;
 use serde_json::json;
@@ -13,9 +19,6 @@ use syscalls::Sysno;
 
 use super::exit_guard::{ExitGuard, pause_thread};
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
-use crate::outcome::text;
-use crate::plan::model::EngineSetting;
 
 /// The time limit for a query to init, in nanoseconds of virtual time.
 pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;

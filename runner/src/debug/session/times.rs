@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
+use chaosrun_language::scenario::scalar;
+
 use super::{DebugError, DebugOutput, DebugSession, event_matches};
-use crate::scenario::scalar;
 
 /// The help for an invalid time.
 const TIME_SYNTAX: &str = "expected a time since power-on such as `4.2s`, an offset such as \

@@ -7,7 +7,10 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use chaosrun_simulator::internal::{OutsideChangeProbe, ThreadTransition, host_files};
+use chaosrun_outcome::outcome::text::line;
+use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
+use chaosrun_simulator::run::outside_changes::OutsideChangeProbe;
+use chaosrun_simulator::run::outside_changes::host_files::host_files;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::CallKind;
 use syscalls::Sysno;
@@ -16,7 +19,6 @@ use super::guest_calls::{GuestCaller, GuestFileStamp};
 use super::node_files::NodeFileSystem;
 use super::{DebugError, DebugSession};
 use crate::crash_test::may_be_program;
-use crate::outcome::text::line;
 
 /// The limit on the files that are compared.
 const MAX_FILES: usize = 20_000;

@@ -1,12 +1,12 @@
 //! The vCPU operations that the debugger's prompt and the gdb stub share: reading registers,
 //! single-stepping in both directions, and splitting a range into watchpoints.
 
-use chaosrun_simulator::internal::{ThreadTransition, in_user_mode};
+use chaosrun_outcome::outcome::time::seconds_nanos;
+use chaosrun_simulator::replay::timeline::transitions::{ThreadTransition, in_user_mode};
 use chaosrun_vmm::{CpuState, WatchSet, Watchpoint};
 
 use super::guest_calls::RSP;
 use super::{DebugError, DebugSession};
-use crate::outcome::time::seconds_nanos;
 
 impl DebugSession<'_> {
     /// The register state of each of a node's vCPUs.

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use chaosrun_judge::report::triage::{TriageContext, TriageScenario, TriageScript, TriageStep};
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::history::{CheckedModel, HistoryCheck};
+use chaosrun_language::plan::model::{FileContent, GuestSource, NodeSpec, ProcessSpec};
+use chaosrun_language::plan::placeholder::PlaceholderExpander;
+use chaosrun_language::plan::property::PropertyCheck;
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
+use chaosrun_language::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
+use chaosrun_outcome::outcome::text::shell_line;
+use chaosrun_outcome::outcome::time::counted;
 use serde_json::Value;
 
 use crate::crash_test::described_subject;
 use crate::debug::native::TrialTools;
 use crate::debug::session::{DebugSession, StoreWorkload};
-use crate::outcome::text::shell_line;
-use crate::outcome::time::counted;
-use crate::plan::Plan;
-use crate::plan::history::{CheckedModel, HistoryCheck};
-use crate::plan::model::{FileContent, GuestSource, NodeSpec, ProcessSpec};
-use crate::plan::placeholder::PlaceholderExpander;
-use crate::plan::property::PropertyCheck;
-use crate::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
 use crate::recording::Recording;
 use crate::recording::command::seed_command;
-use crate::report::triage::{TriageContext, TriageScenario, TriageScript, TriageStep};
 
 /// The limits on the files that a report quotes for each kind of node.
 const MAX_FILES: usize = 6;

@@ -1,10 +1,9 @@
 //! The faults of a crash test as instructions, for a reader who knows neither its node nor its driver.
 
+use chaosrun_language::plan::workload::IDLE_PROGRAM;
+use chaosrun_outcome::outcome::event::{InjectedFault, RunEvent, RunEventKind};
+use chaosrun_outcome::outcome::finding::FaultStep;
 use serde_json::Value;
-
-use crate::outcome::event::{InjectedFault, RunEvent, RunEventKind};
-use crate::outcome::finding::FaultStep;
-use crate::plan::workload::IDLE_PROGRAM;
 
 /// The call as a noun, and the word for the moment of the fault.
 fn call_and_moment(call: &Value) -> Option<(String, &'static str)> {

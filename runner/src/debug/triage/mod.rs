@@ -8,15 +8,16 @@ mod instructions;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
+use chaosrun_judge::report::events::EventWriter;
+use chaosrun_judge::report::html;
+use chaosrun_judge::report::sources::GuestSourceFiles;
+use chaosrun_judge::report::triage::{TriageContext, TriageReport, TriageScript};
+use chaosrun_outcome::outcome::FileLocation;
+use chaosrun_outcome::outcome::finding::Finding;
+use chaosrun_outcome::outcome::model::{Evidence, ReportDocument, RunReport};
+use chaosrun_outcome::outcome::summary::ReportAttachment;
+
 use super::session::{DebugSession, StackFrame, format_stack};
-use crate::outcome::FileLocation;
-use crate::outcome::finding::Finding;
-use crate::outcome::model::{Evidence, ReportDocument, RunReport};
-use crate::outcome::summary::ReportAttachment;
-use crate::report::events::EventWriter;
-use crate::report::html;
-use crate::report::sources::GuestSourceFiles;
-use crate::report::triage::{TriageContext, TriageReport, TriageScript};
 pub(crate) use context::describe;
 
 /// A replayed failure that can be rendered as Markdown, JSON or HTML.

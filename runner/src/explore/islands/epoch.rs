@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use chaosrun_simulator::internal::{NO_PROGRESS, catch_panic, pack, require, unpack};
+use chaosrun_simulator::executor::interface::NO_PROGRESS;
+use chaosrun_simulator::executor::pool::catch_panic;
+use chaosrun_simulator::executor::wire::{pack, unpack};
+use chaosrun_simulator::executor::{
+    BranchExecutor, Executor, ExecutorError, Request, RequestQueue, Response, StopCheck,
+};
+use chaosrun_simulator::run::build_id;
+use chaosrun_simulator::run::cluster::ClusterError;
+use chaosrun_simulator::validation::require;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::executor::{
-    BranchExecutor, Executor, ExecutorError, Request, RequestQueue, Response, StopCheck,
-};
 use crate::explore::driver::drive_until;
 use crate::explore::search::{Discoveries, Search};
-use crate::run::build_id;
-use crate::run::cluster::ClusterError;
 
 /// What restoring, hashing and checking a branch costs, expressed in instructions. Without it, an epoch of
 /// idle guests would take very long.
@@ -21,7 +24,6 @@ const BRANCH_INSTRUCTIONS: u64 = 2_000_000;
 
 /// An island between two epochs.
 #[derive(Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct IslandState {
     search: Search,
     /// The properties that have failed on this island.
@@ -44,7 +46,6 @@ impl IslandState {
 
 /// A request to run one epoch. Its parts stay packed, so that a coordinator only copies them.
 #[derive(Clone, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct EpochRequest {
     pub island: u64,
     pub instructions: u64,
@@ -55,7 +56,6 @@ pub struct EpochRequest {
 
 /// The packed results of an epoch.
 #[derive(Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct EpochResult {
     /// The input of the island's next epoch.
     pub state: ByteBuf,
@@ -138,7 +138,6 @@ impl EpochRequest {
 }
 
 /// Executes several [`EpochRequest`]s at a time, with one snapshot cache for all islands.
-#[doc(hidden)]
 pub struct EpochExecutor<'a>(Vec<BranchExecutor<'a>>);
 
 impl<'a> EpochExecutor<'a> {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use chaosrun_simulator::internal::{ShardId, require, require_plausible};
+use chaosrun_language::plan::model::IslandSpec;
+use chaosrun_simulator::shard::ShardId;
+use chaosrun_simulator::validation::{require, require_plausible};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_ISLANDS;
-use crate::plan::model::IslandSpec;
 
 /// An epoch imports what was published this many epochs earlier, which leaves slow islands time to catch up.
 pub const EXCHANGE_LAG: u64 = 2;
@@ -24,7 +25,6 @@ pub(crate) fn mix(a: u64, b: u64) -> u64 {
 
 /// One epoch of one island, both counted from zero. Reports are admitted in the order of this type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct EpochId {
     pub epoch: u64,
     pub island: u64,
@@ -61,7 +61,6 @@ impl EpochId {
 
 /// How far the combined search has admitted the islands' reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct IslandProgress {
     pub spec: IslandSpec,
     /// Set if this process runs only some of the islands.
@@ -121,7 +120,6 @@ impl IslandProgress {
 }
 
 /// Decides which jobs may start.
-#[doc(hidden)]
 pub struct EpochSchedule {
     spec: IslandSpec,
     max_epochs: u64,

@@ -5,11 +5,11 @@
 
 use std::ops::Range;
 
-use chaosrun_simulator::internal::{ENVIRONMENT, FaultCall};
-
-use crate::explore::reproducer::has_source;
+use chaosrun_simulator::run::injector::calls::FaultCall;
+use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
 
 use super::{CandidateTester, MinimizePass, Minimized, Minimizer, Reproducer, ScheduledFault};
+use crate::explore::reproducer::has_source;
 
 /// How long a shortened run goes on after its last fault. A fault at a system call may have to wait for it.
 const MARGIN_NS: u64 = 2_000_000_000;
@@ -48,7 +48,6 @@ fn moved(mut faults: Vec<ScheduledFault>, start_ns: u64) -> Vec<ScheduledFault> 
 }
 
 /// Short runs with one of the faults that begin in `span_ns`, the likeliest first.
-#[doc(hidden)]
 pub fn single_fault_candidates(
     from: &Reproducer,
     span_ns: Range<u64>,
@@ -74,7 +73,6 @@ pub fn single_fault_candidates(
 ///
 /// # Errors
 /// Returns the tester's error.
-#[doc(hidden)]
 pub fn minimize_frugally<E>(
     from: Reproducer,
     quiet_ns: u64,

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use chaosrun_simulator::internal::ENVIRONMENT;
+use chaosrun_language::plan::Plan;
+use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
 use serde_json::Value;
 
 use super::{MinimizePass, Minimizer, SUFFIX, last_ns, reseeded};
 use crate::explore::reproducer::{Reproducer, ScheduledFault, has_source};
-use crate::plan::Plan;
 
 /// The time of the first fault once those before it are gone. Some writes have succeeded by then.
 const LEAD_NS: u64 = 500_000_000;
@@ -21,7 +21,6 @@ const MAX_ROTATIONS: usize = 4;
 
 /// What the pass needs to know about the scenario.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct DenseLayout {
     /// The length of the quiet period.
     quiet_ns: u64,
@@ -31,6 +30,7 @@ pub struct DenseLayout {
 }
 
 impl DenseLayout {
+    /// The layout of a plan's nodes.
     #[must_use]
     pub fn of(plan: &Plan) -> Self {
         let mut groups = BTreeMap::<usize, Vec<&String>>::new();

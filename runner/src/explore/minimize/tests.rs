@@ -2,11 +2,13 @@
 
 use std::convert::Infallible;
 
+use chaosrun_language::plan::model::RedrawSpec;
+use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+use chaosrun_language::scenario::load_text;
+use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_outcome::outcome::event::InjectedFault;
+
 use super::*;
-use crate::outcome::event::InjectedFault;
-use crate::plan::model::RedrawSpec;
-use crate::plan::{NameOnlyResolver, compile_all};
-use crate::scenario::{load_text, source::ScenarioSyntax};
 
 fn faults(count: u64) -> Vec<ScheduledFault> {
     let scheduled = |number: u64| {

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_simulator::internal::ObservedFailure;
+use chaosrun_language::plan::model::{ForkSpec, RedrawSpec, StartSpec};
+use chaosrun_simulator::run::failure::ObservedFailure;
+use chaosrun_simulator::run::{PeakState, SiteVisit};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::{SearchTree, TreeNodeId};
-use crate::plan::model::{ForkSpec, RedrawSpec, StartSpec};
-use crate::run::{PeakState, SiteVisit};
 
 /// A branch that the search has planned and whose result it has not yet admitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,20 +6,20 @@ mod sharing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use chaosrun_language::plan::model::{GoalDirection, SearchGoal};
 use chaosrun_protocol::{HIGHEST, LOWEST};
-use chaosrun_simulator::internal::{require, require_plausible};
+use chaosrun_simulator::executor::BranchSummary;
+use chaosrun_simulator::run::observed::ObservedState;
+use chaosrun_simulator::validation::{require, require_plausible};
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
 use super::settings::{QUIET_ODDS, SearchSettings};
-use crate::executor::BranchSummary;
 use crate::explore::cell::{CellId, CellMapper};
 use crate::explore::goal::{GoalFeedback, TimeLeft};
 use crate::explore::strategy::weighted_index;
 use crate::explore::tree::{ROOT, SearchTree, TreeNodeId};
-use crate::plan::model::{GoalDirection, SearchGoal};
-use crate::run::observed::ObservedState;
 pub(super) use sharing::{CorpusMark, SharedEntry};
 
 /// The maximum number of cells. With more, each would be tried too rarely.

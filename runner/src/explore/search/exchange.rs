@@ -6,7 +6,11 @@ use std::io;
 use std::mem::take;
 use std::ops::RangeInclusive;
 
-use chaosrun_simulator::internal::{require_plausible, unpack};
+use chaosrun_checkers::property::ReachabilityTally;
+use chaosrun_outcome::outcome::summary::NetworkSummary;
+use chaosrun_simulator::executor::wire::unpack;
+use chaosrun_simulator::executor::{AssertionCounts, BranchSummary, RootState};
+use chaosrun_simulator::validation::require_plausible;
 use serde::{Deserialize, Serialize};
 
 use super::corpus::{CorpusMark, Novelty, SharedEntry};
@@ -14,12 +18,9 @@ use super::failures::FailureLog;
 use super::sites::{SiteMark, SiteNews};
 use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
-use crate::executor::{AssertionCounts, BranchSummary, RootState};
 use crate::explore::islands::{EpochId, IslandProgress, mix};
 use crate::explore::strategy::{StrategyBandit, StrategyStats};
 use crate::explore::tree::{ROOT, Subtree, TreeNodeId};
-use crate::outcome::summary::NetworkSummary;
-use crate::property::ReachabilityTally;
 
 /// The most corpus entries that an epoch publishes.
 const MAX_PUBLISHED: usize = 16;
@@ -46,7 +47,6 @@ pub(crate) struct EpochBaseline {
 
 /// What an island did in one epoch.
 #[derive(Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct EpochReport {
     branches: u64,
     rounds: Vec<RoundStats>,
@@ -82,7 +82,6 @@ impl Discoveries {
 
 impl EpochReport {
     /// Decodes a report, and checks that `search` can admit it.
-    #[doc(hidden)]
     pub fn decode(bytes: &[u8], search: &Search) -> io::Result<Self> {
         let report: Self = unpack(bytes)?;
         report.validate(search.time_span())?;
@@ -90,7 +89,6 @@ impl EpochReport {
     }
 
     /// Checks a deserialized report for a search that covers `times`.
-    #[doc(hidden)]
     pub fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
         require_plausible("branches", [self.branches])?;
         let strategies = self.arms.0.values().chain(self.techniques.values());
@@ -105,7 +103,6 @@ impl EpochReport {
 
 impl Search {
     /// Creates an island of this combined search.
-    #[doc(hidden)]
     pub fn new_island(&self, island: u64, progress: IslandProgress, root: &RootState) -> Self {
         let mut settings = self.settings.clone();
         settings.seed = mix(settings.seed, island);
@@ -191,7 +188,6 @@ impl Search {
     }
 
     /// Adds a job's report to this combined search. A job out of order does not advance the search.
-    #[doc(hidden)]
     pub fn admit_epoch(&mut self, job: EpochId, report: EpochReport) {
         let EpochReport {
             branches,

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use chaosrun_simulator::internal::{ObservedFailure, SuspectedFaults, require, require_plausible};
+use chaosrun_outcome::outcome::signature::FailureSignature;
+use chaosrun_simulator::executor::BranchSummary;
+use chaosrun_simulator::run::failure::ObservedFailure;
+use chaosrun_simulator::run::suspects::SuspectedFaults;
+use chaosrun_simulator::validation::{require, require_plausible};
 use serde::{Deserialize, Serialize};
 
 use super::{PlannedBranch, PropertyViolations, Search, Witness};
-use crate::executor::BranchSummary;
 use crate::explore::tree::ROOT;
-use crate::outcome::signature::FailureSignature;
 
 /// Beyond this many signatures of a property, sites are ignored.
 const MAX_SITED_GROUPS: usize = 32;
@@ -121,7 +123,6 @@ pub(super) struct FailureLog {
 
 /// A timeline that violates a property, and may need a finding of its own.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct FailureCandidate<'a> {
     pub property: &'a str,
     /// The likely cause, if the search has recorded one.
@@ -339,7 +340,6 @@ impl Search {
     }
 
     /// The timelines that may become findings, in the order of their discovery and with spare ones last.
-    #[doc(hidden)]
     pub fn failure_candidates(&self) -> Vec<FailureCandidate<'_>> {
         let mut all = Vec::new();
         for (property, groups) in &self.failures.groups {
@@ -381,7 +381,6 @@ impl Search {
 
     /// The number of failures with different causes, among the candidates that `counts` selects. Properties
     /// that first failed in the same timeline count once.
-    #[doc(hidden)]
     pub fn distinct_failures(&self, counts: impl Fn(&FailureCandidate<'_>) -> bool) -> u64 {
         let mut timelines = Vec::new();
         for one in self
@@ -398,13 +397,11 @@ impl Search {
     }
 
     /// Whether a property failed in so many ways that some were not told apart.
-    #[doc(hidden)]
     pub const fn has_merged_failures(&self) -> bool {
         self.failures.is_incomplete
     }
 
     /// The number of branches that a failure ended early, and the virtual time that they had left.
-    #[doc(hidden)]
     pub fn hidden_by_failures(&self) -> (u64, u64) {
         (self.failures.cut_branches, self.failures.cut_ns)
     }
@@ -412,10 +409,11 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_simulator::run::failure::ProbedSite;
+
     use super::*;
     use crate::explore::checkpoint::tests::checkpoint;
     use crate::explore::search::BranchDetails;
-    use chaosrun_simulator::internal::ProbedSite;
 
     /// Admits a run that fails with the symptom, faults and probed site, or passes.
     fn admit(search: &mut Search, failure: Option<(&str, &[&str], Option<&str>)>) {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_simulator::executor::BranchSummary;
 use serde::{Deserialize, Serialize};
 
 use super::branch::Witness;
-use crate::executor::BranchSummary;
 
 /// The maximum number of properties counted. Guests choose assertion names, so their number must be
 /// bounded.

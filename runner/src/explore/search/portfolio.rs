@@ -3,10 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use chaosrun_protocol::{HIGHEST, LOWEST};
-use chaosrun_simulator::internal::{
-    allows_dense_faults, allows_lag, least_downtime_ns, require, restarts_at_once,
+use chaosrun_language::plan::fault::FaultTrigger;
+use chaosrun_language::plan::model::{
+    CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
 };
+use chaosrun_language::plan::workload::SYSTEM_NODES;
+use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_outcome::outcome::summary::CallSiteSummary;
+use chaosrun_protocol::{HIGHEST, LOWEST};
+use chaosrun_simulator::run::SiteVisit;
+use chaosrun_simulator::run::injector::permits::{
+    allows_dense_faults, allows_lag, least_downtime_ns, restarts_at_once,
+};
+use chaosrun_simulator::run::observed::ObservedState;
+use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +28,6 @@ use super::stages::LagRoots;
 use super::stages::{ForkStage, StageId, StartStage};
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
-use crate::outcome::summary::CallSiteSummary;
-use crate::plan::ModelRule;
-use crate::plan::Plan;
-use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{
-    CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
-};
-use crate::plan::workload::SYSTEM_NODES;
-use crate::run::SiteVisit;
-use crate::run::observed::ObservedState;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
 const MAX_OWN_SEEDS: usize = 32;
@@ -47,7 +47,6 @@ struct TechniqueShare {
 
 /// The techniques of a search and their state. The default has only the corpus.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Portfolio {
     /// The scenario's seeds that have not run yet. They come first, and run to their end.
     pub(super) own_seeds: VecDeque<u64>,
@@ -225,7 +224,6 @@ fn weight_of(
 impl Portfolio {
     /// The techniques that `explore` selects and that can have an effect on `plan`. If the search
     /// `expects_failures`, even its first branches continue past them.
-    #[doc(hidden)]
     pub fn new(plan: &Plan, explore: &ExploreSpec, seeds: &[u64], expects_failures: bool) -> Self {
         let unguided = Self {
             avoids_repeats: true,
@@ -468,7 +466,6 @@ impl Search {
     }
 
     /// Whether a technique has completed a branch.
-    #[doc(hidden)]
     pub fn has_run(&self, technique: SearchTechnique) -> bool {
         match technique {
             SearchTechnique::Corpus => self.arms.0.values().any(|stats| stats.branches > 0),
@@ -476,7 +473,7 @@ impl Search {
         }
     }
 
-    #[doc(hidden)]
+    /// Summarizes the call sites that the search has seen.
     pub fn call_sites(&self) -> Vec<CallSiteSummary> {
         self.portfolio
             .sites
@@ -484,13 +481,11 @@ impl Search {
     }
 
     /// The numbers of transitions that were tried and seen.
-    #[doc(hidden)]
     pub fn transitions(&self) -> (usize, usize) {
         self.portfolio.sites.transitions()
     }
 
     /// The statistics of the corpus's strategies and of the other techniques, by name.
-    #[doc(hidden)]
     pub fn strategy_stats(&self) -> impl Iterator<Item = (&str, &StrategyStats)> {
         let strategies = self
             .arms
@@ -508,12 +503,14 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+    use chaosrun_language::scenario::load_text;
+    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_simulator::executor::BranchSummary;
+    use chaosrun_simulator::run::observed::ObservedValue;
+
     use super::*;
-    use crate::executor::BranchSummary;
     use crate::explore::checkpoint::tests::checkpoint;
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::run::observed::ObservedValue;
-    use crate::scenario::{load_text, source::ScenarioSyntax};
 
     fn portfolio(node: &str, rest: &str) -> Portfolio {
         let text = format!(

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use chaosrun_simulator::internal::require;
+use chaosrun_simulator::run::DrawRanges;
+use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{Stream, StreamTopic, TapeRedraw};
 use serde::{Deserialize, Serialize};
 
 use super::branch::PlannedBranch;
 use crate::explore::strategy::{SEED_LIMIT, Strategy, weighted_index};
 use crate::explore::tree::TreeNodeId;
-use crate::run::DrawRanges;
 
 /// The number of entries in each queue.
 const CAPACITY: usize = 32;

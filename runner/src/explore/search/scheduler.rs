@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use chaosrun_simulator::internal::{require, require_plausible};
+use chaosrun_simulator::validation::{require, require_plausible};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 

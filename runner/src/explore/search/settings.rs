@@ -1,9 +1,9 @@
 //! The parameters of a search, which are fixed when it starts and stored in its checkpoint.
 
+use chaosrun_language::plan::model::SearchGoal;
 use serde::{Deserialize, Serialize};
 
 use crate::explore::strategy::Strategy;
-use crate::plan::model::SearchGoal;
 
 /// A mutated long run continues into the quiet period with probability 1 in this, and snapshots in
 /// that period get this much less weight. A healthy cluster executes the most instructions and

@@ -3,15 +3,14 @@
 //! With a workload, a fault is only judged by the final reads. Without this, each probe would pay for the
 //! rest of the load and for the whole quiet period.
 
+use chaosrun_language::plan::fault::{FaultEffect, NodeAction, ProcessAction};
+use chaosrun_language::plan::property::PropertyCheck;
+use chaosrun_language::plan::workload::SYSTEM_NODES;
+use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
 use super::PlannedBranch;
-use crate::plan::ModelRule;
-use crate::plan::Plan;
-use crate::plan::fault::{FaultEffect, NodeAction, ProcessAction};
-use crate::plan::property::PropertyCheck;
-use crate::plan::workload::SYSTEM_NODES;
 
 /// One in this many branches keeps its full length, for slow failures and for the calls of recovery.
 const LONG_ODDS: u64 = 8;

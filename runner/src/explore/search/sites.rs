@@ -5,7 +5,13 @@ mod exhaustive;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use chaosrun_simulator::internal::{ARM_AHEAD_NS, ContextClass, SiteProbe, TapePolicy, require};
+use chaosrun_language::plan::model::SearchTechnique;
+use chaosrun_outcome::outcome::summary::CallSiteSummary;
+use chaosrun_simulator::run::SiteVisit;
+use chaosrun_simulator::run::call_contexts::ContextClass;
+use chaosrun_simulator::run::injector::calls::ARM_AHEAD_NS;
+use chaosrun_simulator::run::tape_policy::{SiteProbe, TapePolicy};
+use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use chaosrun_vmm::trace::CallKind;
 use chaosrun_vmm::trace::CallPhase;
@@ -16,9 +22,6 @@ use super::settings::round_up;
 use crate::explore::islands::{MAX_ISLANDS, mix};
 use crate::explore::strategy::SEED_LIMIT;
 use crate::explore::tree::{SearchTree, TreeNodeId};
-use crate::outcome::summary::CallSiteSummary;
-use crate::plan::model::SearchTechnique;
-use crate::run::SiteVisit;
 
 const MAX_SITES: usize = 4_000;
 /// Transitions are admitted only below this size, because logs with random words yield endless ones.

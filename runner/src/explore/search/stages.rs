@@ -7,12 +7,12 @@ mod probes;
 mod seeds;
 mod starts;
 
+use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_vmm::tape::Stream;
+use dense::DenseStage;
 use serde::{Deserialize, Serialize};
 
 use super::{PlannedBranch, Search};
-use crate::plan::model::SearchTechnique;
-use dense::DenseStage;
 pub(super) use dense::MAX_EXTENSION_NS;
 pub(super) use forks::{ForkStage, LongRun};
 pub(super) use lag::LagRoots;

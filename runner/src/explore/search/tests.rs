@@ -1,14 +1,14 @@
 //! Tests of the search on a simulated maze instead of machines. A random walk has almost no chance
 //! of solving it.
 
+use chaosrun_language::plan::model::RedrawSpec;
+use chaosrun_simulator::run::observed::ObservedValue;
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::StreamTopic;
 
 use super::stages::{ForkStage, SearchStage};
 use super::*;
 use crate::explore::strategy::Strategy;
-use crate::plan::model::RedrawSpec;
-use crate::run::observed::ObservedValue;
 
 /// The width of a row. The player must cross a row to move down to the next one.
 const SIZE: i64 = 12;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
-use chaosrun_simulator::internal::{require, require_plausible};
+use chaosrun_simulator::validation::{require, require_plausible};
 
 use super::stages::MAX_EXTENSION_NS;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search};

@@ -7,9 +7,9 @@ mod languages;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use chaosrun::artifact::guest::{self, GuestCrate};
-use chaosrun::artifact::initrd::Initrd;
-use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_artifact::guest::{self, GuestCrate};
+use chaosrun_artifact::initrd::Initrd;
+use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node::{NodeConfig, PATH, Restart, Workload};
 use chaosrun_protocol::{Envelope, InitReport, Message};
@@ -76,7 +76,7 @@ fn archive(programs: &[(&str, &[u8])], config: &NodeConfig) -> Vec<u8> {
         for (name, program) in programs {
             initrd.file(format!("bin/{name}"), 0o755, program.to_vec())?;
         }
-        Ok::<_, chaosrun::artifact::initrd::InitrdError>(())
+        Ok::<_, chaosrun_artifact::initrd::InitrdError>(())
     };
     add().expect("the paths are valid");
     pack(&initrd)

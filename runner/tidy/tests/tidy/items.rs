@@ -24,7 +24,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     for file in sources.rust() {
         let published = PUBLISHED.iter().any(|dir| file.path.starts_with(dir));
         levels(&file.code, &mut |level| {
-            if !published && !file.is_test() && !file.is_compat() {
+            if !published && !file.is_test() {
                 found.extend(public(level).map(|item| (file, item)));
             }
         });

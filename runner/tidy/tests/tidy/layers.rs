@@ -5,21 +5,19 @@
 /// programs, and use the last entry.
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
-    ("chaosrun-compat", &[]),
     ("chaosrun-model", &[]),
     ("chaosrun-compose", &["chaosrun-model"]),
     ("chaosrun-distributed", &[]),
     ("chaosrun-kvm-trace", &[]),
     ("chaosrun-registry", &[]),
     ("chaosrun-sandbox", &[]),
-    ("chaosrun-x86", &["chaosrun-compat"]),
+    ("chaosrun-x86", &[]),
     ("chaosrun-cpu-vendor", &[]),
     ("chaosrun-protocol", &[]),
     (
         "chaosrun-vmm",
         &[
             "chaosrun-chance",
-            "chaosrun-compat",
             "chaosrun-model",
             "chaosrun-x86",
             "chaosrun-protocol",
@@ -29,7 +27,6 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         "chaosrun-language",
         &[
             "chaosrun-chance",
-            "chaosrun-compat",
             "chaosrun-compose",
             "chaosrun-model",
             "chaosrun-protocol",
@@ -37,30 +34,16 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     ),
     (
         "chaosrun-outcome",
-        &["chaosrun-compat", "chaosrun-language", "chaosrun-protocol"],
+        &["chaosrun-language", "chaosrun-protocol"],
     ),
     (
         "chaosrun-checkers",
-        &[
-            "chaosrun-compat",
-            "chaosrun-language",
-            "chaosrun-outcome",
-            "chaosrun-protocol",
-        ],
+        &["chaosrun-language", "chaosrun-outcome", "chaosrun-protocol"],
     ),
-    (
-        "chaosrun-judge",
-        &[
-            "chaosrun-checkers",
-            "chaosrun-compat",
-            "chaosrun-language",
-            "chaosrun-outcome",
-        ],
-    ),
+    ("chaosrun-judge", &["chaosrun-language", "chaosrun-outcome"]),
     (
         "chaosrun-artifact",
         &[
-            "chaosrun-compat",
             "chaosrun-registry",
             "chaosrun-outcome",
             "chaosrun-language",
@@ -73,9 +56,10 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-artifact",
             "chaosrun-chance",
-            "chaosrun-compat",
+            "chaosrun-checkers",
             "chaosrun-judge",
             "chaosrun-language",
+            "chaosrun-outcome",
             "chaosrun-protocol",
             "chaosrun-sandbox",
             "chaosrun-vmm",
@@ -93,14 +77,22 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-test-support", &[]),
     (
         "chaosrun-testkit",
-        &["chaosrun", "chaosrun-test-support", "chaosrun-vmm"],
+        &[
+            "chaosrun-artifact",
+            "chaosrun-language",
+            "chaosrun-outcome",
+            "chaosrun-simulator",
+            "chaosrun-test-support",
+            "chaosrun-vmm",
+        ],
     ),
     (
         "chaosrun",
         &[
             "chaosrun-allocator",
             "chaosrun-artifact",
-            "chaosrun-compat",
+            "chaosrun-checkers",
+            "chaosrun-outcome",
             "chaosrun-distributed",
             "chaosrun-sandbox",
             "chaosrun-simulator",
@@ -118,13 +110,16 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun",
             "chaosrun-artifact",
             "chaosrun-chance",
+            "chaosrun-checkers",
             "chaosrun-compose",
             "chaosrun-distributed",
             "chaosrun-judge",
             "chaosrun-language",
+            "chaosrun-outcome",
             "chaosrun-protocol",
             "chaosrun-registry",
             "chaosrun-sdk",
+            "chaosrun-simulator",
             "chaosrun-testkit",
             "chaosrun-vmm",
             "chaosrun-x86",

@@ -6,11 +6,11 @@ use crate::sources::Sources;
 /// The maximum number of lines. Consider splitting at about 600.
 const LIMIT: usize = 700;
 
-/// Reports overlong Rust files. A `compat.rs` is a flat list, which splitting would not clarify.
+/// Reports overlong Rust files.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let long = sources.rust().filter_map(|file| {
         let lines = file.text.lines().count();
-        (lines > LIMIT && !file.is_compat()).then(|| Finding {
+        (lines > LIMIT).then(|| Finding {
             rule: "lengths",
             path: file.path.clone(),
             line: 0,

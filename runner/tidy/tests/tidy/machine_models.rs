@@ -9,11 +9,7 @@ const TABLE: &str = "vmm/model/src/rules.rs";
 
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut found = Vec::new();
-    let code = || {
-        sources
-            .rust()
-            .filter(|file| !file.is_test() && !file.is_compat())
-    };
+    let code = || sources.rust().filter(|file| !file.is_test());
     for file in code() {
         levels(&without_tests(&file.code), &mut |level| {
             let tests = (0..level.len())

@@ -33,10 +33,7 @@ fn in_crate(sources: &Sources, dir: &str, order: &str) -> Vec<Finding> {
     };
     let mut found = Vec::new();
     let mut reported = BTreeSet::new();
-    for module in modules
-        .iter()
-        .filter(|module| !module.test && !module.file.is_compat())
-    {
+    for module in modules.iter().filter(|module| !module.test) {
         let Some(own) = module.path.first() else {
             continue;
         };

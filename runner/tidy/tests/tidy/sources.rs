@@ -109,11 +109,6 @@ impl File {
         self.path.ends_with(".rs")
     }
 
-    /// Whether the file holds deprecated aliases, which exist for programs outside the repository.
-    pub fn is_compat(&self) -> bool {
-        self.path.ends_with("/src/compat.rs")
-    }
-
     /// Whether the path marks the file as a test or benchmark.
     pub fn is_test(&self) -> bool {
         self.path.ends_with("/tests.rs")

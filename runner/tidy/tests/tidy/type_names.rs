@@ -12,7 +12,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut first = BTreeMap::new();
     let mut found = Vec::new();
     let host = sources.rust_in("runner").chain(sources.rust_in("vmm"));
-    for file in host.filter(|file| !file.is_test() && !file.is_compat()) {
+    for file in host.filter(|file| !file.is_test()) {
         for pair in without_tests(&file.code).windows(2) {
             let [Tree::Word(keyword, _), Tree::Word(name, line)] = pair else {
                 continue;

@@ -23,9 +23,6 @@ pub use msr::owns_msr;
 use timer::{LapicTimer, LapicTimerMode};
 use vectors::VectorSet;
 
-#[doc(hidden)]
-pub use crate::compat::devices_lapic::*;
-
 /// The physical address of the register page after reset.
 pub const DEFAULT_BASE: u64 = 0xfee0_0000;
 

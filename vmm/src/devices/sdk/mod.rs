@@ -27,9 +27,6 @@ use paging::{AddressSpaceView, NotMapped};
 
 pub use realtime::RealtimeClock;
 
-#[doc(hidden)]
-pub use crate::compat::devices_sdk::*;
-
 /// The index of RDI.
 const RDI: usize = 7;
 

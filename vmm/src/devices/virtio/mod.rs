@@ -29,9 +29,6 @@ use mmio::{CONFIG, MmioTransport, MmioWriteAction};
 use net::NetState;
 use queue::VirtqueueError;
 
-#[doc(hidden)]
-pub use crate::compat::devices_virtio::*;
-
 /// Device IDs (virtio 1.2, 5).
 const ID_NET: u32 = 1;
 const ID_BLOCK: u32 = 2;

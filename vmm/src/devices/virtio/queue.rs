@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 
-#[doc(hidden)]
-pub use crate::compat::devices_virtio_queue::*;
-
 /// The largest queue that a driver can set up.
 pub const SIZE_MAX: u16 = 256;
 

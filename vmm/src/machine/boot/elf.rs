@@ -10,9 +10,6 @@ use std::ops::Range;
 use crate::ram::GuestRam;
 use crate::ram::map;
 
-#[doc(hidden)]
-pub use crate::compat::machine_boot_elf::*;
-
 /// The size of the ELF header and of a program header (ELF-64 object file format, version 1.5).
 const HEADER_SIZE: usize = 64;
 const PROGRAM_HEADER_SIZE: usize = 56;

@@ -25,9 +25,6 @@ pub use unpack::DecompressError;
 use crate::ram::GuestRam;
 use crate::ram::map;
 
-#[doc(hidden)]
-pub use crate::compat::machine_boot::*;
-
 /// A failure to load a kernel, initrd or command line.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {

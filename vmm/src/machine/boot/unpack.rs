@@ -4,9 +4,6 @@
 use std::io::Read;
 use std::sync::{Arc, Mutex, PoisonError};
 
-#[doc(hidden)]
-pub use crate::compat::machine_boot_unpack::*;
-
 /// The maximum size of a decompressed kernel in bytes.
 const UNPACKED_MAX: u64 = 512 << 20;
 /// The highest compression ratio for which memory is reserved in advance.

@@ -45,9 +45,6 @@ use crate::time::VirtTime;
 use crate::validate::{Validity, require};
 use network::{FabricNetwork, SwitchPort};
 
-#[doc(hidden)]
-pub use crate::compat::world_fabric::*;
-
 /// A node's attachment to the fabric.
 #[derive(Debug, Clone)]
 pub struct FabricMember {

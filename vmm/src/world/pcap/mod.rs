@@ -12,9 +12,6 @@ use crate::time::VirtTime;
 #[cfg(test)]
 pub(super) mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::world_pcap::*;
-
 const SECTION_HEADER: u32 = 0x0a0d_0d0a;
 const BYTE_ORDER_MAGIC: u32 = 0x1a2b_3c4d;
 const INTERFACE: u32 = 1;

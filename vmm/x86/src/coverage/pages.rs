@@ -18,7 +18,6 @@ const MAX_PAGES: usize = 1 << 18;
 type PageNumbers = BTreeMap<u64, u32>;
 
 /// A set of code pages, which are recognized by their content wherever they are loaded.
-#[doc(hidden)]
 pub struct ProgramPages {
     key: String,
     numbers: LazyLock<PageNumbers, Box<dyn FnOnce() -> PageNumbers + Send + UnwindSafe>>,

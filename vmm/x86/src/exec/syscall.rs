@@ -99,7 +99,6 @@ impl Cpu {
     }
 
     /// Halts a running CPU until its next interrupt, between two runs and at any privilege level.
-    #[doc(hidden)]
     pub fn halt(&mut self) {
         self.system.activity = crate::state::ActivityState::Halted;
     }

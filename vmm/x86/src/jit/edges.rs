@@ -58,7 +58,6 @@ fn has_page(edges: &[u32], number: u32) -> bool {
 impl CodeCache {
     /// Makes CPUs stop and call [`Bus::watched_edge`](crate::Bus::watched_edge) after they take one of these
     /// edges, which must be in ascending order.
-    #[doc(hidden)]
     pub fn watch_edges(&mut self, edges: &[u32]) {
         if self.edges.watched == edges {
             return;

@@ -150,7 +150,6 @@ impl CodeStore {
     }
 
     /// Like [`Self::new`]. In user mode, only the edges in `pages` count, and they have exact IDs.
-    #[doc(hidden)]
     pub fn for_programs(
         covered: CoverageScope,
         pauses: bool,
@@ -169,14 +168,12 @@ impl CodeStore {
     }
 
     /// Whether this store's code can stand in for that of `other`.
-    #[doc(hidden)]
     pub fn suits(&self, other: &Self) -> bool {
         (self.covered(), self.pauses) == (other.covered(), other.pauses)
             && (!self.covered().counts(true) || self.coverage.pages == other.coverage.pages)
     }
 
     /// Like [`Self::with_separate_coverage`], for the programs of a store that this one [suits](Self::suits).
-    #[doc(hidden)]
     pub fn in_place_of(&self, other: &Self) -> Self {
         assert!(self.suits(other), "the code counts other edges");
         // This store's pages may be loaded already.
@@ -210,7 +207,6 @@ impl CodeStore {
     }
 
     /// Like [`Self::take_coverage`], without resetting the counters.
-    #[doc(hidden)]
     pub fn peek_coverage(&self) -> Vec<EdgeHit> {
         self.coverage.hits(false)
     }

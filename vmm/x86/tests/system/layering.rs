@@ -97,7 +97,7 @@ fn no_module_imports_a_higher_layer() {
         let inside = path.strip_prefix(source()).unwrap();
         let first = inside.iter().next().unwrap().to_string_lossy();
         let part = first.trim_end_matches(".rs");
-        if part == "lib" || part == "compat" {
+        if part == "lib" {
             continue;
         }
         let Some(own) = order.get(part) else {

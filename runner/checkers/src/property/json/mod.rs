@@ -13,9 +13,6 @@ use serde_json::value::RawValue;
 
 pub use number::ExactNumber;
 
-#[doc(hidden)]
-pub use crate::compat::property_json::*;
-
 /// Maximum nesting depth of arrays and objects.
 pub(super) const MAX_DEPTH: usize = 100;
 /// Overhead of a map entry in addition to its key and value, in bytes.

@@ -4,9 +4,6 @@
 //! confuse 10^23 + 1 with 10^23 + 2, and comparing text would distinguish `1` from `1.0`. A number
 //! is therefore stored in a canonical form: decimal digits and a power of ten.
 
-#[doc(hidden)]
-pub use crate::compat::property_json_number::*;
-
 /// A decimal number: digits without leading or trailing zeros, times a power of ten.
 ///
 /// Equality is equality of values. The derived order is total, but is not the numeric order.

@@ -59,9 +59,6 @@ use queue::QueueOp;
 use register::{HistoryEvent, LinearizationLimits, RegisterOp};
 use values::{OperationEffect, ValueInterner};
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable::*;
-
 const KIND: PropertyKind = PropertyKind::Linearizable;
 const MAX_STEPS: u64 = 20_000_000;
 /// Search limits per object. A step takes up to half a microsecond, and the frontier uses less than

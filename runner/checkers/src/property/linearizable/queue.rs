@@ -21,9 +21,6 @@ use super::values::{ValueInterner, malformed};
 use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable_queue::*;
-
 /// A queue operation. Its times are positions in the sorted list of invocations and completions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueOp {

@@ -8,9 +8,6 @@ use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable_values::*;
-
 /// Maps JSON values to integer ids. Equal values share an id, and null is [`ABSENT`].
 #[derive(Debug, Clone, Default)]
 pub struct ValueInterner {

@@ -13,9 +13,6 @@ use super::{conflicts, lists, order};
 pub use crate::property::analysis::Anomaly;
 use crate::property::analysis::HistoryFindings;
 
-#[doc(hidden)]
-pub use crate::compat::property_transactions_anomalies::*;
-
 /// Maximum number of rw edges to writes whose position is unknown, beyond [`EDGES_PER_STEP`]. Their number
 /// can be quadratic. A history that needs more is undecided, unless an anomaly is found anyway.
 const MAX_TAIL_EDGES: usize = 1_000_000;

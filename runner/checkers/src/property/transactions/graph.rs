@@ -2,9 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-#[doc(hidden)]
-pub use crate::compat::property_transactions_graph::*;
-
 /// The kind of dependency from one transaction to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyKind {

@@ -28,9 +28,6 @@ use crate::outcome::PropertyKind;
 use chaosrun_language::plan::property::ConsistencyLevel;
 use txn::{JsonInterner, MicroOp, ParsedHistory, TxnModel};
 
-#[doc(hidden)]
-pub use crate::compat::property_transactions::*;
-
 /// Checks that transactions satisfy an isolation level.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IsolationAnalysis {

@@ -9,9 +9,6 @@ use crate::outcome::text::short_line;
 use crate::property::history::{ClientOperation, OperationOutcome, abbreviate};
 use crate::property::json::ExactJson;
 
-#[doc(hidden)]
-pub use crate::compat::property_transactions_txn::*;
-
 /// The type of the objects that transactions operate on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TxnModel {

@@ -6,9 +6,6 @@ use super::{STYLE, embed, fill_template, preceding_events};
 use crate::outcome::finding::Finding;
 use crate::report::json::bounded;
 
-#[doc(hidden)]
-pub use crate::compat::report_html_live::*;
-
 const PAGE: &str = include_str!("live.html");
 const SCRIPT: &str = concat!(
     include_str!("dom.js"),

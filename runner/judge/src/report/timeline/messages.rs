@@ -58,13 +58,11 @@ impl RunTimeline {
     }
 
     /// Like [`Self::add_traffic`], but faster, because it decodes no requests. A trace does not show them.
-    #[doc(hidden)]
     pub fn add_messages(&mut self, file: impl Read) -> Result<(), TrafficError> {
         self.add_frames(file, FrameUse::Messages)
     }
 
     /// Adds a frame that arrives at once to the list of requests, for the fuzz target.
-    #[doc(hidden)]
     pub fn add_request_frame(&mut self, at: u64, from: usize, frame: &[u8]) {
         self.requests.add_frame(at, from, Some(at), frame);
     }

@@ -19,9 +19,6 @@ use crate::outcome::init_event::InitEvent;
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
 
-#[doc(hidden)]
-pub use crate::compat::report_timeline::*;
-
 /// Maximum length of an event's text, in characters.
 const MAX_CHARS: usize = 400;
 /// Maximum number of nodes that get a lane.

@@ -37,11 +37,9 @@ impl InjectableError {
     ];
 
     /// Not an error number, but a transfer of about half of the data.
-    #[doc(hidden)]
     pub const SHORT: Self = Self::new("short", 0, &["write"]);
 
     /// Not one error, but a disk that stays full.
-    #[doc(hidden)]
     pub const FULL: Self = Self::new("full", 0, &["write", "truncate", "create"]);
 
     const fn new(name: &'static str, number: u16, calls: &'static [&'static str]) -> Self {
@@ -54,7 +52,6 @@ impl InjectableError {
 
     /// The errors that `random` and a search may choose. Linux returns `EINTR` only from a blocking call of a
     /// program that handles signals, so others need not expect it.
-    #[doc(hidden)]
     pub fn drawable(model: u32) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |error| {
             !ModelRule::NoRandomInterruptions.applies_to(model) || error.name != "EINTR"

@@ -34,9 +34,6 @@ pub use root::{AXIS, DECIDE, FORK, INCLUDE, MATRIX, READY, REDRAW, ROOT, RUN, SH
 pub(crate) use tolerance::TOLERATES;
 pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS};
 
-#[doc(hidden)]
-pub use crate::compat::scenario_vocab::*;
-
 /// The machine model of a scenario that pins none.
 pub const NEWEST_MODEL: u32 = chaosrun_model::NEWEST_MODEL;
 

@@ -15,11 +15,12 @@ const PAGE_SIZE: u64 = 4096;
 /// Bytes of one page that are watched for writes. The watch is on physical memory, so it sees the kernel,
 /// devices and other processes, and ignores what other processes have at the same address.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct WriteWatch {
     /// A state whose page tables map `address`.
     pub space: CpuState,
+    /// The virtual address of the first byte.
     pub address: u64,
+    /// The number of bytes.
     pub length: u64,
 }
 
@@ -46,8 +47,8 @@ impl WriteWatch {
     }
 }
 
+/// Why a replay stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum StopCause {
     /// As in [`BreakpointHit::data`].
     Breakpoint(Option<u8>),
@@ -55,9 +56,10 @@ pub enum StopCause {
     Write(usize),
 }
 
+/// A stop of a replay.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct TimelineStop {
+    /// The reason for the stop.
     pub cause: StopCause,
     /// `None` is a device.
     pub vcpu: Option<u32>,
@@ -171,7 +173,6 @@ impl ReplayTimeline<'_> {
     }
 
     /// Like [`Self::find_hit`], and also stops at writes. One that has just completed lies backwards.
-    #[doc(hidden)]
     pub fn find_stop(
         &mut self,
         node: usize,

@@ -19,18 +19,20 @@ const MAX_DIVERSION_NS: u64 = 10_000_000_000;
 pub(super) const COARSE_INSTRUCTIONS: u64 = 4096;
 
 /// A probe that its owner can read while a world has it.
-#[doc(hidden)]
 pub struct SharedProbe<P>(Arc<Mutex<P>>);
 
 impl<P: MachineProbe + 'static> SharedProbe<P> {
+    /// Wraps a probe.
     pub fn new(probe: P) -> Self {
         Self(Arc::new(Mutex::new(probe)))
     }
 
+    /// The handle to attach to a machine.
     pub fn handle(&self) -> Option<Arc<Mutex<dyn MachineProbe>>> {
         Some(self.0.clone())
     }
 
+    /// Locks the probe.
     pub fn get(&self) -> MutexGuard<'_, P> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -38,7 +40,6 @@ impl<P: MachineProbe + 'static> SharedProbe<P> {
 
 impl ReplayTimeline<'_> {
     /// Replays `span` with `probe` on a node, or less of it once `is_done`. Ends at the span's start.
-    #[doc(hidden)]
     pub fn observe<P: MachineProbe + 'static>(
         &mut self,
         node: usize,
@@ -113,7 +114,6 @@ impl ReplayTimeline<'_> {
     }
 
     /// The time for which a node stays in its current boot: from just after power-on until the next one.
-    #[doc(hidden)]
     pub fn boot_span(&self, node: usize) -> Range<u64> {
         let (boots, now) = (
             self.boots.get(node).map_or(&[][..], Vec::as_slice),

@@ -12,15 +12,19 @@ use crate::run::RunError;
 
 /// A system call, or a return to user mode. The fields are those of [`ProbedThread`].
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct ThreadTransition {
+    /// Whether this is a system call.
     pub is_call: bool,
+    /// The virtual time.
     pub at_ns: u64,
+    /// The index of the vCPU.
     pub vcpu: usize,
+    /// The thread's identity.
     pub thread: u64,
 }
 
 impl ThreadTransition {
+    /// The transition that a probed thread is making.
     pub fn of(thread: &ProbedThread<'_>) -> Self {
         Self {
             is_call: thread.is_call,
@@ -86,7 +90,6 @@ impl MachineProbe for KernelEntryProbe {
 
 impl ReplayTimeline<'_> {
     /// Finds the nearest wanted transition between the current time and `limit`, within the node's boot.
-    #[doc(hidden)]
     pub fn find_transition(
         &mut self,
         node: usize,
@@ -113,7 +116,6 @@ impl ReplayTimeline<'_> {
     }
 
     /// The last time before a vCPU, which is in user mode, next enters the kernel.
-    #[doc(hidden)]
     pub fn find_kernel_entry(&mut self, node: usize, vcpu: usize) -> Result<Option<u64>, RunError> {
         self.search(self.boot_span(node).end, |timeline, mut span| {
             for max_instructions in [COARSE_INSTRUCTIONS, 1] {

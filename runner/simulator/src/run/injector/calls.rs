@@ -80,14 +80,20 @@ impl CallTraps {
 
 /// The call at which a fault was injected. It is stored in the fault's details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct FaultCall {
+    /// The calling node.
     pub node: String,
+    /// The name of the system call.
     pub syscall: String,
+    /// When the fault struck, relative to the call.
     pub phase: CallPhase,
+    /// The calling program.
     pub program: String,
+    /// The file that the call used.
     pub file: Option<String>,
+    /// The port that the call used.
     pub port: Option<u16>,
+    /// The call site.
     pub site: Option<u32>,
     /// Set only by the minimizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,8 +103,8 @@ pub struct FaultCall {
     pub elapsed_ns: Option<u64>,
 }
 
-#[doc(hidden)]
 impl FaultCall {
+    /// Reads the call from a fault's details.
     pub fn of(fault: &InjectedFault) -> Option<Self> {
         Self::deserialize(fault.details.named.get("call")?).ok()
     }
@@ -156,6 +162,7 @@ impl FaultCall {
             .prop("nth", self.nth)
     }
 
+    /// Stores the call in a fault's details.
     pub fn store_in(&self, fault: &mut InjectedFault) {
         fault
             .details

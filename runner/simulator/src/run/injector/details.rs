@@ -32,7 +32,6 @@ pub(super) fn ratio(chance: Chance) -> String {
 }
 
 /// The system call at which a logged fault was injected, if any.
-#[doc(hidden)]
 pub fn triggering_call(fault: &InjectedFault) -> Option<TriggeringCall> {
     let own = FaultCall::of(fault).filter(|call| !call.is_edge())?;
     let mut call = TriggeringCall::default();

@@ -39,7 +39,6 @@ impl FaultInjector<'_> {
     }
 
     /// The `random` blocks that no fork from the current state can bring back.
-    #[doc(hidden)]
     pub fn lost_generators(&self) -> Vec<&str> {
         let is_queued = |index| {
             self.queue

@@ -3,11 +3,11 @@
 //! Each log has a size limit, because guests can produce any amount of output. Truncating a log never
 //! changes a verdict: the checkers see the output before it is dropped here.
 
-pub(crate) mod captures;
+pub mod captures;
 pub(super) mod console;
 pub(super) mod excerpt;
 pub(super) mod fault_log;
 mod hints;
-pub(crate) mod new_errors;
-pub(crate) mod notes;
+pub mod new_errors;
+pub mod notes;
 pub(super) mod recorder;

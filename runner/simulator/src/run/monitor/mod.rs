@@ -1,7 +1,7 @@
 //! Monitors that the controller feeds with each node's activity: readiness, start-up failures,
 //! reboots, the rate of SDK messages, and output that was lost before the checkers saw it.
 
-pub(crate) mod evidence;
+pub mod evidence;
 pub(super) mod health;
 pub(super) mod lifecycle;
 pub(crate) mod operations;

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use crate::plan::Plan;
 
 /// The store's variable that has the host's working directory and then the relative names, as shell words.
-#[doc(hidden)]
 pub const HOST_FILES_VARIABLE: &str = "CHAOSRUN_HOST_PATH";
 
 /// Each absolute path that replaces a relative name in a crash test's commands, with that name.
-#[doc(hidden)]
 pub fn host_files(plan: &Plan) -> Vec<(PathBuf, String)> {
     let lists = plan
         .guests

@@ -34,7 +34,6 @@ mod stored;
 mod trail;
 
 pub use branch::{BranchSnapshot, ReadySnapshot};
-#[doc(hidden)]
 pub use ready_cache::UncachedStart;
 pub use ready_cache::{CachedStart, ReadyCache, load_ready_snapshot};
 pub use stored::{SnapshotRequest, StoredRun};

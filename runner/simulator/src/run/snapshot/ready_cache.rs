@@ -37,11 +37,9 @@ pub trait ReadyCache: Sync {
     fn refuse(&self, name: &str, why: &str);
 
     /// Holds a run in memory, in place of the last one. The steps of a command then share its pages.
-    #[doc(hidden)]
     fn hold(&self, _name: &str, _run: &StoredRun) {}
 
     /// The run that is held under `name`.
-    #[doc(hidden)]
     fn held(&self, _name: &str) -> Option<StoredRun> {
         None
     }
@@ -124,8 +122,8 @@ pub(crate) fn run_cached(
 }
 
 /// A cluster at the time at which all nodes became ready, with the events that led there.
-#[doc(hidden)]
 pub struct CachedStart {
+    /// The restored cluster.
     pub world: World,
     pub(crate) log: EventLog,
 }
@@ -163,7 +161,6 @@ pub fn load_ready_snapshot(
 }
 
 /// A ready cluster that is not in the cache yet. Writing it can wait until a run needs it.
-#[doc(hidden)]
 pub struct UncachedStart {
     name: String,
     run: StoredRun,
@@ -209,6 +206,7 @@ impl UncachedStart {
         self.run.as_ready()
     }
 
+    /// Stores the snapshot, if the cache wants it.
     pub fn offer_to(self, cache: &dyn ReadyCache) {
         if cache.wants(self.executed) {
             cache.keep(&self.name, self.run);

@@ -1,6 +1,7 @@
 //! How the gdb stub steps and continues, in both directions.
 
-use chaosrun_simulator::internal::{StopCause, WriteWatch, in_user_mode};
+use chaosrun_simulator::replay::timeline::hits::{StopCause, WriteWatch};
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
 use chaosrun_vmm::{CpuState, WatchSet};
 use gdbstub::common::{Signal, Tid};
 use gdbstub::stub::MultiThreadStopReason as StopReason;

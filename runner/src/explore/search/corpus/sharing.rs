@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_simulator::executor::BranchSummary;
 use chaosrun_vmm::engine::EdgeHit;
 use serde::{Deserialize, Serialize};
 
 use super::{Corpus, Elite, Novelty};
-use crate::executor::BranchSummary;
 use crate::explore::cell::CellId;
 use crate::explore::goal::{GoalFeedback, TimeLeft};
 use crate::explore::tree::TreeNodeId;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_outcome::outcome::summary::ExhaustiveSummary;
+
 use super::MAX_SITES;
 use crate::explore::search::Search;
-use crate::outcome::summary::ExhaustiveSummary;
 
 impl Search {
     /// Returns `None` unless the scenario has `exhaustive` faults.
-    #[doc(hidden)]
     pub fn exhaustive_summary(&self) -> Option<ExhaustiveSummary> {
         let mut summary = self
             .portfolio
@@ -37,7 +37,6 @@ impl Search {
     }
 
     /// Whether an exhaustive search has run its own seeds, and judged every fault at their sites.
-    #[doc(hidden)]
     pub fn is_exhausted(&self) -> bool {
         let has_own_seeds = self.islands.is_none() && !self.portfolio.own_seeds.is_empty();
         self.portfolio.is_exhaustive
@@ -50,9 +49,8 @@ impl Search {
     }
 
     /// Whether there may be sites that it had no room for.
-    #[doc(hidden)]
     pub fn has_too_many_sites(&self) -> bool {
         self.portfolio.sites.sites.len()
-            >= MAX_SITES.min(chaosrun_simulator::internal::MAX_BRANCH_SITES)
+            >= MAX_SITES.min(chaosrun_simulator::run::call_sites::MAX_SITES)
     }
 }

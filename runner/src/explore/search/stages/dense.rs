@@ -1,5 +1,6 @@
 //! The stage that runs dense timelines from the root.
 
+use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_vmm::tape::Stream;
 
 use super::probes::PROBE_NS;
@@ -8,7 +9,6 @@ use crate::explore::search::settings::{QUIET_ODDS, round_up};
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::ROOT;
-use crate::plan::model::SearchTechnique;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The most time that a timeline with bursts adds to the scenario's faults.

@@ -3,16 +3,15 @@
 //! Writing enough for a snapshot transfer can cost minutes. So the stage keeps such states as further roots,
 //! and makes each from the last by keeping the server away for longer.
 
-use serde::{Deserialize, Serialize};
-
+use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_vmm::tape::Stream;
+use serde::{Deserialize, Serialize};
 
 use super::dense::MAX_EXTENSION_NS;
 use super::{SearchStage, StagePlan};
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::{ROOT, TreeNodeId};
-use crate::plan::model::SearchTechnique;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The times for which the roots of one chain have kept their server away. The next chain has other seeds.

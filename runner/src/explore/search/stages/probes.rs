@@ -1,6 +1,8 @@
 //! The stages that inject a fault at a call or an edge of an earlier branch.
 
-use chaosrun_simulator::internal::{TapePolicy, crashes_of_attempt};
+use chaosrun_language::plan::model::SearchTechnique;
+use chaosrun_simulator::run::injector::crash_states::crashes_of_attempt;
+use chaosrun_simulator::run::tape_policy::TapePolicy;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +10,6 @@ use super::{SearchStage, StagePlan};
 use crate::explore::search::settings::round_up;
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::tree::ROOT;
-use crate::plan::model::SearchTechnique;
 
 /// How long a probe runs if its failure can show before the end of the run, besides the time of a boot.
 pub(super) const PROBE_NS: u64 = 1_000_000_000;

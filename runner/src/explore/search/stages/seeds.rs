@@ -1,6 +1,7 @@
 //! The stages that run new seeds from the root.
 
-use chaosrun_simulator::internal::TapePolicy;
+use chaosrun_language::plan::model::SearchTechnique;
+use chaosrun_simulator::run::tape_policy::TapePolicy;
 use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,6 @@ use crate::explore::search::settings::{QUIET_ODDS, round_up};
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::ROOT;
-use crate::plan::model::SearchTechnique;
 
 /// One in this many sequences keeps the scenario's own environment, and one in as many calm runs does not.
 const FIXED_ENVIRONMENT_ODDS: u64 = 4;

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use chaosrun_simulator::internal::allows_early_crash;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::{SearchTechnique, StartCrash, StartSpec};
+use chaosrun_simulator::run::injector::permits::allows_early_crash;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +12,6 @@ use super::probes::PROBE_NS;
 use super::{SearchStage, SeedStage, StagePlan};
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::tree::ROOT;
-use crate::plan::Plan;
-use crate::plan::model::{SearchTechnique, StartCrash, StartSpec};
 
 /// Later syncs of a first start are not tried.
 const MAX_SYNCS: u64 = 64;
@@ -115,9 +115,11 @@ impl SearchStage for StartStage {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+    use chaosrun_language::scenario::load_text;
+    use chaosrun_language::scenario::source::ScenarioSyntax;
+
     use super::*;
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::scenario::{load_text, source::ScenarioSyntax};
 
     #[test]
     fn only_permitted_crashes_of_own_servers_hit_a_first_start_by_default() {

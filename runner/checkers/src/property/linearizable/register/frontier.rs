@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 
 use super::instances::{EventIndex, ValueInstance};
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable_register_frontier::*;
-
 /// Maximum number of concurrently pending operations with a known outcome.
 pub const MAX_OPEN: usize = 256;
 

@@ -49,9 +49,6 @@ use instances::{EventIndex, IRRELEVANT, InstanceTable, NEVER};
 pub use frontier::MAX_OPEN;
 pub use passes::search;
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable_register::*;
-
 /// The interned value of a register that was never written.
 pub const ABSENT: u32 = 0;
 

@@ -15,9 +15,6 @@ use super::{
     RegisterResult, RegisterSearch,
 };
 
-#[doc(hidden)]
-pub use crate::compat::property_linearizable_register_passes::*;
-
 /// Configurations kept by the first beam search, which also keeps at least one per value.
 const FIRST_BEAM_WIDTH: usize = 2;
 /// Configurations kept by the second beam search.
