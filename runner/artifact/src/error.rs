@@ -78,14 +78,14 @@ pub enum ArtifactError {
     )]
     NoCacheHome,
     /// Programs or libraries that a step needs are not installed.
-    #[error("{what} needs {}, which this host does not have", missing.join(", "))]
+    #[error("{step} needs {}, which this host does not have", missing.join(", "))]
     #[diagnostic(
         code(chaosrun::artifact::missing_tools),
         help("install them with `apt-get install {}`", packages.join(" "))
     )]
     MissingTools {
         /// The step that needs them.
-        what: String,
+        step: String,
         /// The programs and files that are missing.
         missing: Vec<String>,
         /// The Debian packages that provide them.
@@ -243,14 +243,14 @@ pub enum ArtifactError {
         wanted: String,
     },
     /// An external build tool failed.
-    #[error("{what} failed:\n{output}")]
+    #[error("{step} failed:\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::build_failed),
         help("the full output is in {}", log.display())
     )]
     Build {
         /// The failed step.
-        what: String,
+        step: String,
         /// The last lines of its output.
         output: String,
         /// The file with the full output.
@@ -281,14 +281,14 @@ pub enum ArtifactError {
         command: String,
     },
     /// A crate's manifest or sources cannot be read.
-    #[error("the crate `{}` cannot be built: {why}", folder.display())]
+    #[error("the crate `{}` cannot be built: {why}", dir.display())]
     #[diagnostic(
         code(chaosrun::artifact::bad_crate),
         help("give the directory of a package, which contains its Cargo.toml")
     )]
     BadCrate {
         /// The crate's directory.
-        folder: PathBuf,
+        dir: PathBuf,
         /// The reason.
         why: String,
     },
@@ -335,14 +335,14 @@ pub enum ArtifactError {
         name: String,
     },
     /// The plan names a file by hash, and no path on this host is known for it.
-    #[error("cannot locate {what} with the hash {hash} on this host")]
+    #[error("cannot locate {kind} with the hash {hash} on this host")]
     #[diagnostic(
         code(chaosrun::artifact::no_origin),
         help("compile the plan from its scenario, which names the file by path")
     )]
     NoOrigin {
         /// The kind of file, with an article, as in "a kernel".
-        what: String,
+        kind: String,
         /// The file's hexadecimal hash.
         hash: String,
     },
@@ -374,14 +374,14 @@ pub enum ArtifactError {
         why: String,
     },
     /// A container image is invalid or unsupported.
-    #[error("{what} cannot be used as a container image: {why}")]
+    #[error("{image} cannot be used as a container image: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::container),
         help("create one with `docker save app -o app.tar`, podman or skopeo")
     )]
     Container {
         /// The image, as in `` `app.tar` ``.
-        what: String,
+        image: String,
         /// The reason.
         why: String,
     },

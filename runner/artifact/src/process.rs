@@ -113,7 +113,7 @@ pub(super) fn run_logged(
     }
     let said = fs::read(log).unwrap_or_default();
     Err(ArtifactError::Build {
-        what: format!("{what} ({status})"),
+        step: format!("{what} ({status})"),
         output: tail(&String::from_utf8_lossy(&said)),
         log: log.to_owned(),
     })

@@ -192,7 +192,7 @@ fn search_path(name: &str, context: &BuildContext<'_>) -> Result<OsString, Artif
     if !missing.is_empty() {
         packages.dedup();
         return Err(ArtifactError::MissingTools {
-            what: format!("building the kernel `{name}`"),
+            step: format!("building the kernel `{name}`"),
             missing,
             packages,
         });

@@ -99,7 +99,7 @@ fn simulate(compiled: &CompiledPlan) -> f64 {
     let mut sampler = LoadSampler::default();
     let results = run(setup, &mut sampler)
         .expect("no simulation error")
-        .judgements;
+        .results;
     if let Some(failed) = results.iter().find(|result| result.is_violated()) {
         panic!("{}: {}", failed.name, failed.reason);
     }

@@ -86,7 +86,7 @@ fn once(compiled: &CompiledPlan, jobs: usize) -> (Duration, Option<u128>) {
         captures: None,
         boots: &BootCache::disabled(),
         jumps: None,
-        leg: RunRange::Whole,
+        range: RunRange::Whole,
     };
     let begin = Instant::now();
     let outcomes = run_batch(&[task], jobs, &SilentObserver, &|_, outcome| outcome);

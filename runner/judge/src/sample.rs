@@ -87,7 +87,7 @@ pub fn passing() -> RunReport {
     let mut shell =
         PropertyResult::new("the shell answers", PropertyKind::Eventually, Verdict::Pass);
     shell.reason = "seen after 2.1 s".to_owned();
-    shell.moment = Some(TimelinePoint::on("n1", 2_100_000_000));
+    shell.at = Some(TimelinePoint::on("n1", 2_100_000_000));
     shell.declared_at = Some(FileLocation::new("scenarios/boot.kdl", 8));
     shell.counts = EvaluationCounts {
         passed: 1,
@@ -115,7 +115,7 @@ pub fn failing() -> RunReport {
         column: Some(9),
         ..FileLocation::new("guests/raft/src/node.rs", 211)
     });
-    safety.moment = Some(TimelinePoint::on("n3", 4_211_003_000));
+    safety.at = Some(TimelinePoint::on("n3", 4_211_003_000));
     safety.counts = EvaluationCounts {
         passed: 3_409,
         failed: 3,
@@ -177,11 +177,11 @@ fn exploration() -> ExplorationSummary {
         virtual_time_ns: 800_000_000_000,
         instructions: 9_000_000_000,
         call_sites: Vec::new(),
-        news_per_mille: 12,
+        novelty_per_mille: 12,
         networks: Vec::new(),
-        arms: BTreeMap::new(),
+        strategies: BTreeMap::new(),
         rounds: Vec::new(),
-        moments: Vec::new(),
+        first_snapshots: Vec::new(),
         violations: Vec::new(),
         ended: "a property failed".to_owned(),
     }
@@ -193,7 +193,7 @@ fn split_brain() -> Finding {
         property: "election safety".to_owned(),
         kind: FindingKind::Invariant,
         summary: "two leaders in term 4: n1 and n3".to_owned(),
-        moment: TimelinePoint::on("n3", 4_211_003_000),
+        at: TimelinePoint::on("n3", 4_211_003_000),
         seed: "7".to_owned(),
         evidence: vec![
             Evidence::new(
@@ -381,7 +381,7 @@ pub fn hostile() -> RunReport {
         Evidence::new("", nasty.repeat(2_000)),
     ];
     finding.faults.steps[0].fault = nasty.to_owned();
-    finding.moment = TimelinePoint::on(nasty, u64::MAX);
+    finding.at = TimelinePoint::on(nasty, u64::MAX);
     finding.nearest_events = vec![
         RunEvent::new(
             0,

@@ -124,7 +124,7 @@ pub(super) fn resume(
     }
     // If the machine was saved at a polling point, poll there again, because this run may have
     // different limits.
-    let mut repeat_poll = log.on_beat;
+    let mut repeat_poll = log.at_poll_interval;
     let end = loop {
         let now = machine.now();
         let next_hash = limits
@@ -140,7 +140,7 @@ pub(super) fn resume(
         };
         repeat_poll = false;
         let stop = machine.run_until(next_poll.min(limit))?;
-        log.on_beat = stop != MachineStop::Reached || machine.now() >= next_poll;
+        log.at_poll_interval = stop != MachineStop::Reached || machine.now() >= next_poll;
         let output = machine.take_console();
         if !output.is_empty() {
             log.push_console(machine.now(), &output);

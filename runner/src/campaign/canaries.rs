@@ -133,7 +133,7 @@ impl<'a> SideRunner<'a> {
             .copied()
             .unwrap_or(plan.run.seed_first);
         self.sweep
-            .run_aside(self.images, &[(plan, seed)], |outcome| outcome.judgements)
+            .run_aside(self.images, &[(plan, seed)], |outcome| outcome.results)
             .remove(0)
     }
 }

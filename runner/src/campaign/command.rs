@@ -205,7 +205,7 @@ pub(super) fn first_checkpoint(scenario: &SelectedScenario, seed: u64) -> Search
     let plan = scenario.plan();
     SearchCheckpoint {
         file: scenario.file.display().to_string(),
-        folder: std::env::current_dir().unwrap_or_default(),
+        working_dir: std::env::current_dir().unwrap_or_default(),
         texts: scenario.compiled.origins.texts.clone(),
         scenario: plan.name.clone(),
         variant: plan.variant.clone(),

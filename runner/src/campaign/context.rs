@@ -173,11 +173,11 @@ impl Campaign {
         self.emit(CampaignEvent::Note(text));
     }
 
-    /// Tells observers `what` they are waiting for while `step` runs.
-    pub(super) fn waiting_for<T>(&self, what: &str, step: impl FnOnce() -> T) -> T {
-        let emit = |what| self.emit(CampaignEvent::Search(SearchEvent::Waiting { what }));
-        emit(Some(what));
-        let result = step();
+    /// Tells observers that they are waiting for `step` while `work` runs.
+    pub(super) fn waiting_for<T>(&self, step: &str, work: impl FnOnce() -> T) -> T {
+        let emit = |step| self.emit(CampaignEvent::Search(SearchEvent::Waiting { step }));
+        emit(Some(step));
+        let result = work();
         emit(None);
         result
     }

@@ -77,10 +77,7 @@ impl Sweep<'_> {
             .iter_mut()
             .filter(|it| it.verdict != Verdict::Pass)
         {
-            let node = property
-                .moment
-                .as_ref()
-                .and_then(|moment| moment.node.as_ref());
+            let node = property.at.as_ref().and_then(|moment| moment.node.as_ref());
             let is_of_suite = plan
                 .suite
                 .iter()

@@ -147,7 +147,7 @@ impl CrashReplayer<'_> {
                 &mut ReplayInterrupter(self.campaign.start_running()),
             )
             .ok()?;
-            (outcome.faults == original.faults).then_some(outcome.judgements)
+            (outcome.faults == original.faults).then_some(outcome.results)
         };
         let probe = SharedProbe::new(SyncInjector::new(at_ns, thread, &advice.paths));
         let results = run(Some(&probe))?;

@@ -60,7 +60,8 @@ impl Campaign {
             true => snapshot::read(path)?.recording,
             false => recording::read(path)?,
         };
-        recording.folder = enclosing_project(path, &recording).unwrap_or(recording.folder);
+        recording.working_dir =
+            enclosing_project(path, &recording).unwrap_or(recording.working_dir);
         let missing = |file: &Path| {
             let name = recording.plan.name.clone();
             let file = file.display().to_string();
@@ -234,7 +235,7 @@ fn enclosing_project(path: &Path, recording: &Recording) -> Option<PathBuf> {
 /// The path of one of a recording's scenario files. The name of an included file can lead through the
 /// directory of a finding that has moved, as in `findings/001/../../scenario.kdl`.
 fn recorded_file(recording: &Recording, name: &str) -> PathBuf {
-    let path = resolve_path(&recording.folder, name);
+    let path = resolve_path(&recording.working_dir, name);
     if path.exists() {
         return path;
     }
@@ -246,7 +247,7 @@ fn recorded_file(recording: &Recording, name: &str) -> PathBuf {
             direct.push(component);
         }
     }
-    resolve_path(&recording.folder, direct)
+    resolve_path(&recording.working_dir, direct)
 }
 
 /// Finds the recorded scenario's file, or else a file that it included. If a finding was moved, its
@@ -256,7 +257,7 @@ fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
     let paths = names.map(|name| recorded_file(recording, name));
     let existing: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
     let has_scenario = |path: &&PathBuf| has_version_of(path, recording, no_build, |_| true);
-    let own = resolve_path(&recording.folder, &recording.file);
+    let own = resolve_path(&recording.working_dir, &recording.file);
     // If no candidate is valid, compiling the recorded file reports why.
     let best = existing.iter().find(has_scenario).cloned();
     best.or(own.is_file().then_some(own))

@@ -60,7 +60,7 @@ fn is_failed_recovery(plan: &Plan, finding: &Finding) -> bool {
 }
 
 fn describe(outcome: &RunOutcome, property: &str, quiet_ns: u64) -> Option<String> {
-    let result = outcome.judgements.iter().find(|it| it.name == property)?;
+    let result = outcome.results.iter().find(|it| it.name == property)?;
     let quiet = human_duration(quiet_ns);
     match result.verdict {
         Verdict::Pass => Some(format!(

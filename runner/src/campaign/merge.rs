@@ -32,7 +32,7 @@ impl Campaign {
                 combination: set.combination(),
                 ..SelectedScenario::from_snapshot(self, &path, &start)?
             });
-            folders.push(start.recording.folder);
+            folders.push(start.recording.working_dir);
         }
         let plans: Vec<&Plan> = scenarios.iter().map(SelectedScenario::plan).collect();
         let outs = OutputDir::paths_for(options.out.as_deref(), &plans);

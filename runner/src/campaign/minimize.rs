@@ -137,7 +137,7 @@ impl Campaign {
             out: Some(out.clone()),
             ..options.clone()
         };
-        recompile::locate(self, &mut scenario, &recording.folder, out_dir.path())?;
+        recompile::locate(self, &mut scenario, &recording.working_dir, out_dir.path())?;
         let mut images = self.images(&scenario)?;
         images.prepare_node_removal(self, &scenario);
         let lock = match &minimize.keep {
@@ -158,10 +158,10 @@ impl Campaign {
         };
         let dirs = FindingDirs::open(self, &out_dir, options.discard_findings)
             .classify(ErrorClass::Host)?;
-        let original = resolve_path(&recording.folder, &recording.file);
+        let original = resolve_path(&recording.working_dir, &recording.file);
         let sources = recording.texts.iter();
         let sources = Vec::from_iter(
-            sources.map(|(name, text)| (resolve_path(&recording.folder, name), &**text)),
+            sources.map(|(name, text)| (resolve_path(&recording.working_dir, name), &**text)),
         );
         let keep = minimize.keep.as_deref().map(|file| KeptScenario {
             file,
@@ -213,7 +213,7 @@ impl Campaign {
         path: &Path,
         recording: &Recording,
     ) -> Result<SelectedScenario, CampaignError> {
-        self.note_edits(&recording.folder, &recording.texts);
+        self.note_edits(&recording.working_dir, &recording.texts);
         let Some(text) = recording.texts.get(&recording.file) else {
             let recording = path.to_owned();
             return Err(MinimizeError::MissingScenarioText { recording })

@@ -157,7 +157,7 @@ impl BatchObserver for BatchMonitor<'_> {
 /// Whether a run has no definite failure. A property that it did not reach may be reached by another seed.
 fn has_not_failed(outcome: &Result<RunOutcome, TaskError>) -> bool {
     outcome.as_ref().is_ok_and(|outcome| {
-        let failed = outcome.judgements.iter().any(CheckResult::is_violated);
+        let failed = outcome.results.iter().any(CheckResult::is_violated);
         !failed && outcome.end.unready_nodes().is_empty()
     })
 }

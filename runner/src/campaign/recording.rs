@@ -163,7 +163,7 @@ impl Campaign {
             let mut recording = read(path)?;
             self.select_engines(&mut recording.plan)?;
             let inputs = RecordedInputs::restore(self, path, &recording)?;
-            let edits = describe_edits(&recording.folder, &recording.texts);
+            let edits = describe_edits(&recording.working_dir, &recording.texts);
             let (edited, mut policy) = prepare(&recording.plan)?;
             if edited.is_none() {
                 // A replay has all that it needs, and the cache has the programs of other projects.
@@ -237,7 +237,7 @@ impl OpenRecording {
             return Err(diverged(recording, time_ns));
         }
         let replayed = |name: &str| {
-            let result = outcome.judgements.iter().find(|result| result.name == name);
+            let result = outcome.results.iter().find(|result| result.name == name);
             result.map(|result| result.verdict)
         };
         let verdicts = recording.verdicts.iter();
@@ -302,7 +302,7 @@ impl OpenRecording {
             captures: None,
             boots: &self.boots,
             jumps: None,
-            leg: RunRange::Whole,
+            range: RunRange::Whole,
         }
     }
 

@@ -60,7 +60,7 @@ impl Sweep<'_> {
             .find(|it| matches!(it.check, PropertyCheck::Store { .. }))?;
         let run = || {
             self.run_aside(self.images, &[(&plan, self.seeds[0])], |outcome| {
-                (account_in(&outcome.events), outcome.judgements)
+                (account_in(&outcome.events), outcome.results)
             })
         };
         // The search reports any other problem.

@@ -66,7 +66,7 @@ pub fn build_report(
             Verdict::Fail => fault_schedule(
                 &plan.faults,
                 &outcome.events,
-                result.moment.as_ref().map_or(u64::MAX, |at| at.vtime_ns),
+                result.at.as_ref().map_or(u64::MAX, |at| at.vtime_ns),
             ),
             _ => Default::default(),
         };
@@ -80,7 +80,7 @@ pub fn build_report(
         );
         report.findings.extend(finding.map(|mut finding| {
             finding.later_faults = later_faults;
-            let at = finding.moment.vtime_ns;
+            let at = finding.at.vtime_ns;
             let after = outcome.chain.iter().find(|hash| hash.time.as_nanos() >= at);
             finding.state_hash = after.map(|hash| format!("{:032x}", hash.chain));
             finding
@@ -204,10 +204,10 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
 pub fn trim_outcome(outcome: &mut RunOutcome) {
     let mut needed = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    for result in &outcome.judgements {
+    for result in &outcome.results {
         // An unreached property may become a failure once all runs have ended.
         let shown = result.verdict == Verdict::Fail || result.unreached;
-        let time_ns = result.moment.as_ref().map(|time_ns| time_ns.vtime_ns);
+        let time_ns = result.at.as_ref().map(|time_ns| time_ns.vtime_ns);
         if shown && seen.insert((result.seqs.last().copied(), time_ns)) {
             needed.extend(
                 events_before_failure(outcome, result)
@@ -231,7 +231,7 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
     });
     outcome.events.shrink_to_fit();
     outcome.files = Vec::new();
-    for result in &mut outcome.judgements {
+    for result in &mut outcome.results {
         result.history = None;
     }
     for console in &mut outcome.consoles {
@@ -255,7 +255,7 @@ fn failure_events(outcome: &RunOutcome, result: &CheckResult) -> Vec<RunEvent> {
 fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> Vec<&'a RunEvent> {
     let last_seq = result.seqs.last().copied();
     let time_ns = result
-        .moment
+        .at
         .as_ref()
         .map_or(u64::MAX, |time_ns| time_ns.vtime_ns);
     let before = |event: &&RunEvent| match last_seq {
@@ -270,7 +270,7 @@ fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> V
         .filter(|event| may_explain_failure(event) || Some(event.seq) == last_seq)
         .filter(|event| !is_continuation_line(event, &mut indented) || Some(event.seq) == last_seq)
         .collect();
-    let node = result.moment.as_ref().and_then(|at| at.node.as_deref());
+    let node = result.at.as_ref().and_then(|at| at.node.as_deref());
     lead_up(&all, time_ns.min(outcome.end_ns), node)
 }
 
@@ -337,7 +337,7 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
                 human_duration(*time_ns),
                 parts.join(", ")
             ),
-            moment: Some(TimelinePoint::at(*time_ns)),
+            at: Some(TimelinePoint::at(*time_ns)),
             evidence: vec![Evidence::new("components that differ", parts.join("\n"))],
             counts: EvaluationCounts {
                 passed: *index as u64,
@@ -395,7 +395,7 @@ fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     ) {
         add_not_ready(report, plan, outcome);
     }
-    for trouble in &outcome.trouble {
+    for trouble in &outcome.host_errors {
         report.errors.push(ToolError {
             cause: ErrorCause::Host,
             code: "chaosrun::run::host".to_owned(),
@@ -403,9 +403,11 @@ fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
             help: None,
         });
     }
-    report
-        .errors
-        .extend(flood_errors(plan, &outcome.unheard, &outcome.counters));
+    report.errors.extend(flood_errors(
+        plan,
+        &outcome.dropped_messages,
+        &outcome.counters,
+    ));
     for text in &outcome.unhealed {
         report.errors.push(ToolError {
             cause: ErrorCause::Interrupted,
@@ -451,7 +453,7 @@ fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     report.properties.retain(|property| property.kind != kind);
     report.properties.push(PropertyResult {
         reason,
-        moment: Some(TimelinePoint {
+        at: Some(TimelinePoint {
             vtime_ns: outcome.end_ns,
             node: names.first().map(|n| (*n).into()),
         }),

@@ -166,7 +166,7 @@ impl Campaign {
         explore.rounds = limits.rounds.unwrap_or(explore.rounds);
         explore.stop_after = limits.stop_after.unwrap_or(explore.stop_after);
         explore.wall_limit_ns = limits.wall_limit_ns.unwrap_or(explore.wall_limit_ns);
-        self.note_edits(&checkpoint.folder, &checkpoint.texts);
+        self.note_edits(&checkpoint.working_dir, &checkpoint.texts);
         let start = dir.join(if has_search { START_FILE } else { PENDING_FILE });
         let mut scenario = match start.exists() {
             true => self.load_start_snapshot(&start, dir, &checkpoint)?,
@@ -229,7 +229,7 @@ impl Campaign {
             ));
         }
         let mut scenario = SelectedScenario::from_snapshot(self, path, &start)?;
-        recompile::locate(self, &mut scenario, &recording.folder, dir)?;
+        recompile::locate(self, &mut scenario, &recording.working_dir, dir)?;
         self.note("continuing with the programs that the search began with");
         Ok(scenario)
     }
@@ -243,7 +243,7 @@ impl Campaign {
     ) -> Result<SelectedScenario, CampaignError> {
         // The checkpoint names the scenario, and neither is trusted.
         let store = self.store_for_stored_plans()?;
-        let file = resolve_path(&checkpoint.folder, &checkpoint.file);
+        let file = resolve_path(&checkpoint.working_dir, &checkpoint.file);
         let entries = fs::read_dir(dir.join("findings"))
             .into_iter()
             .flatten()

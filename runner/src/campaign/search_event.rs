@@ -63,7 +63,7 @@ pub enum SearchEvent<'a> {
     /// A step without progress of its own begins, or the last such step has ended.
     Waiting {
         /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
-        what: Option<&'a str>,
+        step: Option<&'a str>,
     },
     /// How far the step has come that [`Self::Waiting`] or [`Self::MinimizeStarted`] has begun.
     #[non_exhaustive]

@@ -206,7 +206,7 @@ impl Campaign {
             captures: Some(captures.path()),
             boots: &boots,
             jumps: None,
-            leg: RunRange::To(&request),
+            range: RunRange::To(&request),
         };
         let outcome = self.run_task(task, None)?;
         Ok((outcome, request.kept.into_inner().unwrap_or_default()))

@@ -227,7 +227,7 @@ impl Sweep<'_> {
             .enumerate()
             .filter(|(task, _)| tasks.contains(task));
         let outcomes = firsts.filter_map(|(_, run)| run.as_mut()?.outcome.as_mut().ok());
-        let mut results = Vec::from_iter(outcomes.map(|outcome| &mut outcome.judgements));
+        let mut results = Vec::from_iter(outcomes.map(|outcome| &mut outcome.results));
         let mut tally = self.other_runs.clone();
         results.iter().for_each(|results| tally.add(results));
         match self.settings {
@@ -275,7 +275,7 @@ impl Sweep<'_> {
         }
         let mut template = spec.run_task();
         if let Some(from) = self.from {
-            template.leg = RunRange::From(&from.kept);
+            template.range = RunRange::From(&from.kept);
         }
         let mut local = RunExecutor::new(template, self.jobs);
         let fleet = if self.from.is_none() {
@@ -411,8 +411,7 @@ impl Sweep<'_> {
     fn recording(&self, run: &SeedRun, outcome: &RunOutcome) -> Option<Recording> {
         // Another seed may satisfy a property that this run did not reach.
         let may_pass = |result: &CheckResult| result.verdict == Verdict::Pass || result.unreached;
-        let failed =
-            outcome.end != RunEndReason::Complete || !outcome.judgements.iter().all(may_pass);
+        let failed = outcome.end != RunEndReason::Complete || !outcome.results.iter().all(may_pass);
         let is_complete = !matches!(outcome.end, RunEndReason::Stopped(_));
         (is_complete && (failed || self.record)).then(|| {
             let compiled = &self.selected.compiled;
@@ -486,7 +485,7 @@ impl Sweep<'_> {
     fn live_entry(&self, run: &SeedRun, outcome: &Result<RunOutcome, TaskError>) -> SweepEntry {
         let replay = Err("other runs are still in progress".to_owned());
         let mut report = self.build_report(run, outcome, HostTiming::default(), replay);
-        let results = outcome.iter().flat_map(|outcome| &outcome.judgements);
+        let results = outcome.iter().flat_map(|outcome| &outcome.results);
         // A later run may still reach the property.
         for unreached in results.filter(|result| result.unreached) {
             report
@@ -512,9 +511,9 @@ impl Sweep<'_> {
             .filter(|name| name.to_string_lossy().starts_with("seed-"));
         SweepEntry {
             seed: run.tape.seed().to_string(),
-            folder: dir.map_or(String::new(), |name| name.to_string_lossy().into_owned()),
+            dir: dir.map_or(String::new(), |name| name.to_string_lossy().into_owned()),
             verdict: report.verdict,
-            trouble: failure,
+            problem: failure,
         }
     }
 
@@ -571,7 +570,7 @@ impl Sweep<'_> {
 
 /// Takes out the properties that no run has reached so far.
 fn take_unreached(outcome: &mut RunOutcome, decider: &str) -> Vec<SkippedProperty> {
-    let unreached = outcome.judgements.extract_if(.., |result| {
+    let unreached = outcome.results.extract_if(.., |result| {
         result.unreached && result.verdict != Verdict::Pass
     });
     let skipped = unreached.map(|result| SkippedProperty {

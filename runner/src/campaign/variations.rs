@@ -172,13 +172,13 @@ impl Sweep<'_> {
     ) -> Vec<VariationResult> {
         let judge = |outcome: RunOutcome| {
             let own = outcome
-                .judgements
+                .results
                 .iter()
                 .find(|result| result.name == property);
             let account = &account_in(&outcome.events);
             VariationResult {
                 shows_bug: own.is_some_and(|result| result.is_violated()),
-                has_failed: outcome.judgements.iter().any(|result| result.is_violated()),
+                has_failed: outcome.results.iter().any(|result| result.is_violated()),
                 has_passed: own.is_some_and(|result| result.verdict == Verdict::Pass),
                 follows_write: account.faults_after_writes > 0,
                 fired: account.fired.keys().cloned().collect(),

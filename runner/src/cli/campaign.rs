@@ -269,7 +269,7 @@ fn describe_end(outcome: &Result<RunOutcome, TaskError>) -> String {
         Err(error) => return format!("failed to run: {error}"),
     };
     let failed = outcome
-        .judgements
+        .results
         .iter()
         .filter(|result| result.verdict == Verdict::Fail)
         .count();

@@ -75,9 +75,8 @@ impl CausesArgs {
         let outcome = opened.replay(None)?;
         opened.check_replay(&outcome)?;
         campaign.require_finished(&outcome)?;
-        let violation = CheckResult::violated(&outcome.judgements, &property);
-        let Some(at_ns) = violation.and_then(|result| Some(result.moment.as_ref()?.vtime_ns))
-        else {
+        let violation = CheckResult::violated(&outcome.results, &property);
+        let Some(at_ns) = violation.and_then(|result| Some(result.at.as_ref()?.vtime_ns)) else {
             return Err(CausesError::NoFailureTime { property }).or_exit(Exit::NothingSelected);
         };
         let query = CauseQuery {
@@ -134,7 +133,7 @@ impl CausesArgs {
         let singles = ablation.singles(outcome, query.at_ns);
         let pairs = ablation.pairs(&singles);
         let preemptions = match curve
-            .decisive
+            .root_cause
             .as_ref()
             .filter(|cause| cause.time_slices().next().is_some())
         {
@@ -149,11 +148,11 @@ impl CausesArgs {
                 "property": query.property, "at_ns": query.at_ns, "minimized": opened.is_minimized(),
                 "curve": curve.points, "until_ns": curve.until_ns,
                 "faults": Vec::from_iter(singles.iter().map(ablation_json)), "pairs": Vec::from_iter(pairs),
-                "decisions": curve.decisive.as_ref().map(|cause| cause.json(&preemptions)),
+                "decisions": curve.root_cause.as_ref().map(|cause| cause.json(&preemptions)),
             }));
         } else {
             print_required_faults(&singles, pairs);
-            if let Some(cause) = &curve.decisive {
+            if let Some(cause) = &curve.root_cause {
                 print(&format!("\n{}", cause.render_with(&preemptions)));
             }
         }
@@ -184,7 +183,7 @@ fn print_curve(
     let runs: u64 = curve
         .points
         .iter()
-        .map(|point| point.runs + point.unjudged)
+        .map(|point| point.runs + point.inconclusive)
         .sum();
     if runs > 0 && curve.points.iter().map(|point| point.failed).sum::<u64>() == runs {
         return print(&format!(

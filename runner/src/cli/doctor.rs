@@ -133,12 +133,12 @@ fn table(report: &HostDiagnosis) -> String {
             subject,
             grade,
             measured,
-            means,
+            consequence,
             ..
         } = measurement;
         text += &format!("{:<8} {subject}\n", grade_label(*grade));
         text += &wrapped(measured, "         ");
-        text += &wrapped(&format!("-> {means}"), "         ");
+        text += &wrapped(&format!("-> {consequence}"), "         ");
     }
     let yes = |yes: bool| if yes { "yes" } else { "no" };
     let auto = match report.auto {

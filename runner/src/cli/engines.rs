@@ -38,7 +38,7 @@ impl KvmArgs {
             EngineOptions::default()
         };
         EngineOptions {
-            patience_ms: self.patience.unwrap_or(options.patience_ms),
+            watchdog_ms: self.patience.unwrap_or(options.watchdog_ms),
             ..options
         }
     }
@@ -57,12 +57,12 @@ mod tests {
         };
         assert!(!strict.allow_nondeterminism);
         assert!(lax.options().allow_nondeterminism);
-        assert!(lax.options().patience_ms < strict.patience_ms);
+        assert!(lax.options().watchdog_ms < strict.watchdog_ms);
         let explicit = KvmArgs {
             patience: Some(7),
             ..lax
         };
-        assert_eq!(explicit.options().patience_ms, 7);
+        assert_eq!(explicit.options().watchdog_ms, 7);
         let interpreted = JitArgs { interpret: true }.apply(strict);
         assert_ne!(strict.compile_after, 0);
         assert_eq!(interpreted.compile_after, 0);

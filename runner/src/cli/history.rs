@@ -114,7 +114,7 @@ impl HistoryArgs {
             .to_property(None);
         result.name = args.file.display().to_string();
         // A file has neither nodes nor virtual time.
-        result.moment = None;
+        result.at = None;
         if args.json {
             let json = serde_json::to_string_pretty(&result).expect("a result is valid JSON");
             stdio::print(&format!("{json}\n"));

@@ -74,7 +74,7 @@ impl ReportArgs {
     /// The JUnit options that the flags select.
     pub fn junit_options(&self) -> JunitOptions {
         JunitOptions {
-            flavour: if self.junit_strict {
+            flavor: if self.junit_strict {
                 JunitFlavor::Strict
             } else {
                 JunitFlavor::Lenient

@@ -41,8 +41,8 @@ impl SearchDisplay {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         match event {
-            SearchEvent::Waiting { what: Some(what) } => steps.push(StepDisplay::spinner(what)),
-            SearchEvent::Waiting { what: None } | SearchEvent::MinimizeFinished => {
+            SearchEvent::Waiting { step: Some(what) } => steps.push(StepDisplay::spinner(what)),
+            SearchEvent::Waiting { step: None } | SearchEvent::MinimizeFinished => {
                 drop(steps.pop())
             }
             SearchEvent::TimeLimit { left, cpu_left } => {

@@ -28,12 +28,14 @@ pub struct SweepEntry {
     /// The seed in decimal. It is a string because JavaScript numbers cannot hold 64 bits.
     pub seed: String,
     /// The run's directory, relative to the output directory.
-    pub folder: String,
+    #[serde(rename = "folder")]
+    pub dir: String,
     /// The verdict of this run alone. Properties that only one run of the sweep has to satisfy are
     /// decided at the end.
     pub verdict: Verdict,
     /// The first violated property and its message, or the reason why the run could not be checked.
-    pub trouble: Option<(String, String)>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<(String, String)>,
 }
 
 /// Appends finished runs to the progress file, from any thread.
@@ -94,9 +96,9 @@ mod tests {
         };
         let finished = |seed: u64| SweepEntry {
             seed: seed.to_string(),
-            folder: format!("seed-{seed}"),
+            dir: format!("seed-{seed}"),
             verdict: Verdict::Fail,
-            trouble: Some(("a property".to_owned(), "a\nreason".to_owned())),
+            problem: Some(("a property".to_owned(), "a\nreason".to_owned())),
         };
         let runs = SweepProgressWriter::create(dir.path(), &header).unwrap();
         runs.add(&finished(1)).unwrap();

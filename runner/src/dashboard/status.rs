@@ -145,7 +145,7 @@ impl WatchedDir {
                 "property": property,
                 "at_ns": found.first.at_ns,
                 "round": found.first.round,
-                "arm": found.first.arm.name(),
+                "arm": found.first.strategy.name(),
                 "told": files.get(property).map(|file| self.finding_details(file)),
             })
         };
@@ -184,9 +184,9 @@ impl WatchedDir {
     /// The status of a seed sweep, in the form of a report's list of runs.
     fn sweep_status(&self, info: &SweepHeader, ended: &[SweepEntry]) -> Value {
         let run = |(number, run): (usize, &SweepEntry)| {
-            let path = path_argument(self.0.join(&run.folder));
+            let path = path_argument(self.0.join(&run.dir));
             let command = |name: &str| shell_line(&["chaosrun", name, &path]);
-            let problem = run.trouble.as_ref();
+            let problem = run.problem.as_ref();
             let problem = problem.map(|(what, why)| json!({ "what": what, "why": why }));
             json!({
                 "number": number,

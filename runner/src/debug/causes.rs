@@ -59,9 +59,10 @@ pub struct CurvePoint {
     pub failed: u64,
     /// The number of conclusive runs.
     pub runs: u64,
-    /// The number of runs that were [not fully checked](chaosrun_simulator::run::BranchOutcome::unjudged), and
+    /// The number of runs that were [not fully checked](chaosrun_simulator::run::BranchOutcome::unchecked_reason), and
     /// so may have violated it unnoticed.
-    pub unjudged: u64,
+    #[serde(rename = "unjudged")]
+    pub inconclusive: u64,
 }
 
 impl CurvePoint {
@@ -74,7 +75,7 @@ impl CurvePoint {
     fn add(&mut self, failed: Option<bool>) {
         self.failed += u64::from(failed == Some(true));
         self.runs += u64::from(failed.is_some());
-        self.unjudged += u64::from(failed.is_none());
+        self.inconclusive += u64::from(failed.is_none());
     }
 
     /// The 95% Wilson score interval of the failure probability (Wilson, 1927).
@@ -102,7 +103,7 @@ pub struct FailureCurve {
     pub until_ns: u64,
     /// The individual decisions that the failure needs, from the steepest part of the curve. `None`
     /// if the curve has no large step or the analysis was interrupted.
-    pub decisive: Option<RootCause>,
+    pub root_cause: Option<RootCause>,
 }
 
 /// Samples the curve on `jobs` threads. The inner error says how the run ended if the cluster never
@@ -159,12 +160,12 @@ pub fn failure_curve(
         sampler.sample(&[midpoint])?;
     }
     // An interruption from here on still returns the curve.
-    let decisive = match sampler.root_cause() {
+    let root_cause = match sampler.root_cause() {
         Err(ExecutorError::Stopped(_)) => None,
         found => found?,
     };
     Ok(Ok(FailureCurve {
-        decisive,
+        root_cause,
         points: sampler.points.into_values().collect(),
         until_ns: sampler.until_ns,
     }))
@@ -228,7 +229,7 @@ impl CurveSampler<'_> {
         request.cache_end = true;
         let requests = std::slice::from_ref(&request);
         let result = execute_all(self.executor, requests, self.stop, &|result| result)?.remove(0);
-        if !result.summary.over {
+        if !result.summary.run_ended {
             let mut path = request.path;
             path.push(PathStep {
                 segment: request.segment,
@@ -387,14 +388,14 @@ pub fn render(points: &[CurvePoint], events: &[RunEvent]) -> String {
             at_ns,
             failed,
             runs,
-            unjudged,
+            inconclusive,
         } = point;
         let full = (failed * BAR_WIDTH).div_ceil((*runs).max(1));
         let bar: String = (0..BAR_WIDTH)
             .map(|n| if n < full { '█' } else { '·' })
             .collect();
         let (low, high) = point.interval();
-        let more = match unjudged {
+        let more = match inconclusive {
             0 => String::new(),
             more => format!(" ({more} more inconclusive)"),
         };

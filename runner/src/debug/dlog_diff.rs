@@ -122,7 +122,7 @@ mod tests {
         };
         let divergence = DlogDivergence {
             index: 3,
-            what: "the payloads differ",
+            description: "the payloads differ",
             context: vec![record(1)],
             left: Some(record(2)),
             right: Some(record(3)),

@@ -77,7 +77,7 @@ pub struct DecisionKindResult {
     /// The groups whose change prevents the failure.
     pub needed: Vec<DecisionGroup>,
     /// The number of inconclusive runs, which may hide further required decisions.
-    pub unjudged: usize,
+    pub inconclusive: usize,
 }
 
 /// The random decisions that a failure needs.
@@ -136,7 +136,7 @@ pub(super) fn search(
                 name,
                 count: of_kind.len(),
                 needed,
-                unjudged: bisection.inconclusive,
+                inconclusive: bisection.inconclusive,
             });
         }
     }
@@ -160,9 +160,9 @@ impl SearchWindow<'_> {
 }
 
 const fn kind(decision: &RandomDecision) -> &'static str {
-    match decision.what {
+    match decision.kind {
         DecisionKind::Frame(_) => "frames",
-        DecisionKind::Turn => "turns",
+        DecisionKind::TimeSlice => "turns",
         DecisionKind::Number => "random numbers",
     }
 }
@@ -185,7 +185,7 @@ impl DecisionBisection<'_> {
         count: usize,
     ) -> Result<Vec<(&'d [RandomDecision], u64)>, ExecutorError> {
         let window = self.window;
-        let replacements = match decisions.first().map(|decision| &decision.what) {
+        let replacements = match decisions.first().map(|decision| &decision.kind) {
             Some(DecisionKind::Number) => &window.replacements[..],
             _ => &window.replacements[..1],
         };
@@ -246,7 +246,7 @@ impl RootCause {
             .flat_map(|kind| kind.needed.iter().take(MAX_SHOWN));
         groups
             .filter_map(|group| group.decisions.first())
-            .filter(|decision| decision.what == DecisionKind::Turn)
+            .filter(|decision| decision.kind == DecisionKind::TimeSlice)
     }
 
     /// Finds the threads and functions at which those slices end.
@@ -273,7 +273,7 @@ impl RootCause {
         };
         let kinds = self.kinds.iter().map(|it| {
   let required = Vec::from_iter(it.needed.iter().map(group));
-  json!({ "kind": it.name, "count": it.count, "inconclusive": it.unjudged, "required": required })
+  json!({ "kind": it.name, "count": it.count, "inconclusive": it.inconclusive, "required": required })
  });
         json!({ "from_ns": self.span_ns.0, "to_ns": self.span_ns.1, "kinds": Vec::from_iter(kinds) })
     }
@@ -298,7 +298,7 @@ impl RootCause {
             name,
             count,
             needed,
-            unjudged,
+            inconclusive,
         } in &self.kinds
         {
             // `name` keeps its released values, which are not the terms that are printed.
@@ -308,7 +308,7 @@ impl RootCause {
                 _ => "random number",
             };
             let count = counted(*count as u64, noun, &format!("{noun}s"));
-            let found = match (needed.len(), unjudged) {
+            let found = match (needed.len(), inconclusive) {
                 (0, 0) => "no single one is required",
                 (0, _) => "none is known to be required",
                 _ => "these are required:",
@@ -320,8 +320,8 @@ impl RootCause {
             if needed.len() > MAX_SHOWN {
                 let _ = writeln!(out, "    and {} more", needed.len() - MAX_SHOWN);
             }
-            if *unjudged > 0 {
-                let _ = writeln!(out, "    {unjudged} of the runs were inconclusive");
+            if *inconclusive > 0 {
+                let _ = writeln!(out, "    {inconclusive} of the runs were inconclusive");
             }
         }
         out
@@ -381,12 +381,12 @@ impl DecisionGroup {
 
 fn describe(decision: &RandomDecision) -> String {
     let node = decision.stream.split('/').next().unwrap_or_default();
-    match &decision.what {
+    match &decision.kind {
         DecisionKind::Frame(frame) => {
             let description = describe_frame(&frame.bytes).unwrap_or("a frame".to_owned());
             format!("{} → {}  {description}", frame.from, frame.to)
         }
-        DecisionKind::Turn => format!("a vCPU time slice of {node}"),
+        DecisionKind::TimeSlice => format!("a vCPU time slice of {node}"),
         DecisionKind::Number => format!("a random number of {node}"),
     }
 }

@@ -141,9 +141,9 @@ impl<'a> DebugSession<'a> {
     /// unknown.
     #[must_use]
     pub fn failing_node(&self) -> String {
-        let failed = self.outcome.judgements.iter();
+        let failed = self.outcome.results.iter();
         let failed = failed.filter(|judgement| judgement.verdict == Verdict::Fail);
-        let times = failed.filter_map(|judgement| judgement.moment.as_ref());
+        let times = failed.filter_map(|judgement| judgement.at.as_ref());
         let first = times.min_by_key(|time| time.vtime_ns);
         let node = first.and_then(|time| time.node.clone());
         node.unwrap_or_else(|| self.plan.nodes[0].name.clone())
@@ -151,10 +151,10 @@ impl<'a> DebugSession<'a> {
 
     /// The virtual time of the first failure.
     fn failure_ns(&self) -> Option<u64> {
-        let failed = self.outcome.judgements.iter();
+        let failed = self.outcome.results.iter();
         let failed = failed.filter(|judgement| judgement.verdict == Verdict::Fail);
         failed
-            .filter_map(|judgement| Some(judgement.moment.as_ref()?.vtime_ns))
+            .filter_map(|judgement| Some(judgement.at.as_ref()?.vtime_ns))
             .min()
     }
 

@@ -141,16 +141,16 @@ pub fn verdict_changes<'a>(
     modified: &'a RunOutcome,
 ) -> Vec<VerdictChange<'a>> {
     let verdict = |run: &RunOutcome, name: &str| {
-        let found = run.judgements.iter().find(|result| result.name == name);
+        let found = run.results.iter().find(|result| result.name == name);
         found.map(|result| result.verdict)
     };
-    let checked_before = original.judgements.iter().map(|result| VerdictChange {
+    let checked_before = original.results.iter().map(|result| VerdictChange {
         property: &result.name,
         before: Some(result.verdict),
         after: verdict(modified, &result.name),
     });
     // An assertion that no property declares has a result only in a run that violates it.
-    let newly_violated = (modified.judgements.iter())
+    let newly_violated = (modified.results.iter())
         .filter(|result| result.is_violated() && verdict(original, &result.name).is_none())
         .map(|result| VerdictChange {
             property: &result.name,

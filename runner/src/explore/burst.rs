@@ -164,7 +164,7 @@ impl CrashBurst {
                     minimized.tried.out_of_budget = true;
                     break;
                 }
-                BatchOutcome::Shows(found) => {
+                BatchOutcome::Reproduces(found) => {
                     minimized.tried.add(MinimizePass::Burst, found + 1);
                     minimized.difference = batch[found].clone();
                     minimized.complete = false;
@@ -197,10 +197,10 @@ impl CrashBurst {
                     let delay_ns = draws
                         .range(0, scheduled.at_ns.saturating_sub(trigger.at_ns) / 1_000)
                         * 1_000;
-                    let what = trigger.signal.clone();
+                    let pattern = trigger.signal.clone();
                     let node = trigger.node.clone();
-                    scheduled.cue = Some(ReproducerTrigger {
-                        what,
+                    scheduled.trigger = Some(ReproducerTrigger {
+                        pattern,
                         node,
                         delay_ns,
                     });
@@ -208,7 +208,7 @@ impl CrashBurst {
             }
             for scheduled in &mut faults {
                 scheduled.at_ns = scheduled.at_ns.saturating_sub(self.crashes[0].at_ns) + first_ns;
-                let trigger_node = scheduled.cue.as_mut().map(|cue| &mut cue.node);
+                let trigger_node = scheduled.trigger.as_mut().map(|cue| &mut cue.node);
                 for node in scheduled
                     .fault
                     .affected_nodes
@@ -285,7 +285,7 @@ mod tests {
                 Ok(batch
                     .iter()
                     .position(hits)
-                    .map_or(BatchOutcome::None, BatchOutcome::Shows))
+                    .map_or(BatchOutcome::None, BatchOutcome::Reproduces))
             };
             burst
                 .reduce::<()>(&Reproducer::default(), &mut minimized, &mut reproduces)
@@ -355,8 +355,8 @@ mod tests {
         for candidate in burst.candidates(&Reproducer::default()).take(100) {
             let [first, second, third] =
                 <[ScheduledFault; 3]>::try_from(candidate.faults.unwrap()).unwrap();
-            assert_eq!(first.cue, None);
-            if let (Some(early), Some(late)) = (&second.cue, &third.cue) {
+            assert_eq!(first.trigger, None);
+            if let (Some(early), Some(late)) = (&second.trigger, &third.trigger) {
                 assert!(
                     is_triggered_by(&third, r#"n1 leads ("a/b\#", term 2)"#)
                         && !is_triggered_by(&third, "n1 leads")

@@ -34,7 +34,8 @@ pub struct SearchCheckpoint {
     /// The path of the scenario file, as the user gave it.
     pub file: String,
     /// The working directory of the search, against which a relative `file` is resolved.
-    pub folder: PathBuf,
+    #[serde(rename = "folder")]
+    pub working_dir: PathBuf,
     /// The text of the scenario file and of its includes, by name, to detect later edits.
     pub texts: BTreeMap<String, String>,
     /// The scenario's name.
@@ -169,17 +170,17 @@ pub(super) mod tests {
         let settings = SearchSettings {
             branches: 3,
             depth: 4,
-            stretch_ns: 5,
+            min_branch_ns: 5,
             grid_ns: 5,
             end_ns: 100,
             quiet_ns: 100,
             seed: 6,
-            arms: Vec::new(),
+            strategies: Vec::new(),
             goals: Vec::new(),
         };
         SearchCheckpoint {
             file: "a.kdl".to_owned(),
-            folder: "/".into(),
+            working_dir: "/".into(),
             texts: BTreeMap::new(),
             scenario: "a".to_owned(),
             variant: String::new(),

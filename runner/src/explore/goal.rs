@@ -72,14 +72,14 @@ impl<T> GoalFeedback<T> {
     /// Adds an entry, and drops those with no more time left and no better value.
     pub fn insert(&mut self, value: i64, left: TimeLeft, entry: T) {
         let bucket = left.bucket();
-        let direction = self.goal.way;
+        let direction = self.goal.direction;
         self.entries
             .retain(|at, (known, _)| *at < bucket || direction.is_better(*known, value));
         self.entries.insert(bucket, (value, entry));
     }
 
     fn is_better(&self, value: i64, than: i64) -> bool {
-        self.goal.way.is_better(value, than)
+        self.goal.direction.is_better(value, than)
     }
 
     /// The entries, from the most remaining time to the least.
@@ -136,10 +136,7 @@ mod tests {
             (GoalDirection::Lowest, [&[-3, -5], &[0, -6], &[-6], &[9]]),
         ] {
             let value = "lag".to_owned();
-            let mut feedback = GoalFeedback::new(SearchGoal {
-                value,
-                way: direction,
-            });
+            let mut feedback = GoalFeedback::new(SearchGoal { value, direction });
             assert_eq!(feedback.observe(&ObservedState::default(), left), None);
             let improved = order.map(|values| {
                 let value = feedback.observe(&observed(values), left);
@@ -157,8 +154,8 @@ mod tests {
     fn the_earliest_entry_with_a_high_water_mark_wins() {
         for (name, expected) in [("lag (x1000)", 10), ("lag", 20)] {
             let value = name.to_owned();
-            let way = GoalDirection::Highest;
-            let mut feedback = GoalFeedback::new(SearchGoal { value, way });
+            let direction = GoalDirection::Highest;
+            let mut feedback = GoalFeedback::new(SearchGoal { value, direction });
             let mut state = ObservedState::default();
             state
                 .values
@@ -181,10 +178,7 @@ mod tests {
     fn an_entry_with_less_time_left_needs_a_better_value() {
         let value = "lag".to_owned();
         let direction = GoalDirection::Highest;
-        let mut feedback = GoalFeedback::new(SearchGoal {
-            value,
-            way: direction,
-        });
+        let mut feedback = GoalFeedback::new(SearchGoal { value, direction });
         for (value, left, expected) in [
             (10, 1000, &[10][..]),
             (10, 300, &[10]),

@@ -145,7 +145,7 @@ impl Minimized {
             for candidates in without_each(&self.difference).chunks(BATCH_SIZE) {
                 let (first, in_doubt) = reproduces(candidates)?;
                 match first {
-                    BatchOutcome::Shows(found) => {
+                    BatchOutcome::Reproduces(found) => {
                         self.tried.add(MinimizePass::Confirm, found + 1);
                         self.difference = candidates[found].clone();
                         continue 'smaller;
@@ -168,7 +168,7 @@ impl Minimized {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchOutcome {
     /// The candidate with this index is the first that reproduces the failure.
-    Shows(usize),
+    Reproduces(usize),
     /// No candidate reproduces the failure.
     None,
     /// The batch was not run because the budget is spent.
@@ -286,7 +286,7 @@ impl<'a, E> Minimizer<'a, E> {
     ) -> Result<Option<Reproducer>, E> {
         for batch in all.chunks(BATCH_SIZE) {
             match (self.test)(batch)? {
-                BatchOutcome::Shows(found) => {
+                BatchOutcome::Reproduces(found) => {
                     self.stats.add(pass, found + 1);
                     return Ok(Some(batch[found].clone()));
                 }

@@ -31,14 +31,14 @@ pub struct ScheduledFault {
     /// The fault, with all random parameters resolved.
     pub fault: InjectedFault,
     /// A trigger that replaces the start time. `at_ns` is then only the expected time.
-    pub cue: Option<ReproducerTrigger>,
+    pub trigger: Option<ReproducerTrigger>,
 }
 
 /// Output of a node that starts a fault.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReproducerTrigger {
     /// The event or console pattern, in the syntax of the scenario language's `after`.
-    pub what: String,
+    pub pattern: String,
     /// The node that produces the output.
     pub node: String,
     /// The delay between the output and the fault, in nanoseconds.
@@ -52,21 +52,21 @@ impl ScheduledFault {
         Self {
             at_ns,
             fault,
-            cue: None,
+            trigger: None,
         }
     }
 
     /// The fault inside its trigger, as an entry of a `faults` block.
     pub(super) fn to_kdl(&self) -> NodeBuilder {
-        let trigger = match (&self.cue, FaultCall::for_scenario(&self.fault)) {
+        let trigger = match (&self.trigger, FaultCall::for_scenario(&self.fault)) {
             (None, Some(call)) => call
                 .to_kdl()
                 .prop("start", (self.at_ns > 0).then(|| duration(self.at_ns))),
             (None, None) => NodeBuilder::new("at").arg(duration(self.at_ns)),
             (Some(cue), _) => {
-                let signal = KdlEntry::parse(&cue.what);
+                let signal = KdlEntry::parse(&cue.pattern);
                 NodeBuilder::new("after")
-                    .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.what.as_str())))
+                    .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.pattern.as_str())))
                     .prop("on", cue.node.as_str())
                     .prop("delay", duration(cue.delay_ns))
             }
@@ -167,7 +167,7 @@ impl ScheduledFault {
         Self {
             at_ns: down(self.at_ns),
             fault,
-            cue: self.cue.clone(),
+            trigger: self.trigger.clone(),
         }
     }
 }

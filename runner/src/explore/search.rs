@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use super::goal::TimeLeft;
 use super::islands::IslandProgress;
-use super::strategy::StrategyBandit;
+use super::strategy::StrategyTable;
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 pub(super) use branch::BranchDetails;
 pub use branch::{PlannedBranch, Witness};
@@ -95,9 +95,11 @@ pub struct RoundStats {
     /// Assertion outcomes seen for the first time.
     pub new_outcomes: u64,
     /// Coverage edges hit for the first time.
-    pub new_ways: u64,
+    #[serde(rename = "new_ways")]
+    pub new_edges: u64,
     /// Branches with any novelty, even if only a higher hit count.
-    pub fruitful: u64,
+    #[serde(rename = "fruitful")]
+    pub novel_branches: u64,
     /// Branches that violated a property.
     pub failed: u64,
     /// The total number of cells at the end of the round.
@@ -110,10 +112,10 @@ pub struct RoundStats {
 
 impl RoundStats {
     fn add_novelty(&mut self, novelty: Novelty) {
-        self.new_ways += novelty.edges;
+        self.new_edges += novelty.edges;
         self.new_cells += u64::from(novelty.cell);
         self.new_outcomes += novelty.outcomes;
-        self.fruitful += u64::from(novelty.count() > 0);
+        self.novel_branches += u64::from(novelty.count() > 0);
     }
 }
 
@@ -128,11 +130,13 @@ pub struct Search {
     /// The statistics of the completed rounds.
     pub rounds: Vec<RoundStats>,
     /// The statistics of each strategy.
-    pub arms: StrategyBandit,
+    #[serde(rename = "arms")]
+    pub strategies: StrategyTable,
     /// The violated properties, by name.
     pub found: BTreeMap<String, PropertyViolations>,
     /// The branches that were not fully checked.
-    pub gaps: InconclusiveBranches,
+    #[serde(rename = "gaps")]
+    pub inconclusive: InconclusiveBranches,
     /// Which `sometimes` and `reachable` properties any branch has satisfied.
     pub tally: ReachabilityTally,
     /// The guests' assertions, counted over all branches.
@@ -226,9 +230,9 @@ impl Search {
             tree: SearchTree::new(tape, ready_ns),
             outside_routes: BTreeMap::new(),
             rounds: Vec::new(),
-            arms: StrategyBandit::default(),
+            strategies: StrategyTable::default(),
             found: BTreeMap::new(),
-            gaps: InconclusiveBranches::default(),
+            inconclusive: InconclusiveBranches::default(),
             tally: ReachabilityTally::default(),
             assertions: AssertionCounts::default(),
             traffic: Vec::new(),
@@ -276,7 +280,7 @@ impl Search {
         self.rounds
             .iter()
             .rev()
-            .take_while(|round| round.fruitful == 0)
+            .take_while(|round| round.novel_branches == 0)
             .count() as u64
     }
 
@@ -315,7 +319,7 @@ impl Search {
         let news = self.record_failures(&branch, summary, details.causes);
         self.record_outside_routes(&branch, summary.at_ns, details.outside_routes);
         self.portfolio.react_to(news, &branch);
-        self.follow_published_goals(&summary.sights);
+        self.follow_published_goals(&summary.observed);
         self.portfolio.most_threads = self.portfolio.most_threads.max(details.most_threads);
         if details.missed_start_crash {
             self.portfolio.end_start_crashes(&branch);
@@ -340,18 +344,18 @@ impl Search {
                 new_sites,
                 !summary.failures.is_empty(),
             );
-            self.round.fruitful += u64::from(new_sites > 0);
+            self.round.novel_branches += u64::from(new_sites > 0);
         }
         let schedule = branch.tape.schedule();
         // The branch started a PCT pass, rather than continuing one.
         if schedule.1.is_some() && schedule != self.tree.get(branch.from).tape.schedule() {
             self.recent.add_pct_pass(branch.from, summary.steps);
         }
-        let can_continue = is_usable && !summary.over && branch.technique.is_none();
+        let can_continue = is_usable && !summary.run_ended && branch.technique.is_none();
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
-        let usable_end_ns = (is_usable && !summary.over).then_some(summary.at_ns);
+        let usable_end_ns = (is_usable && !summary.run_ended).then_some(summary.at_ns);
         let node_id = node_id.or_else(|| self.admit_lag(&branch, usable_end_ns, novelty.edges));
         let length_ns = summary
             .at_ns
@@ -362,7 +366,7 @@ impl Search {
                 / u128::from(summary.instructions.max(1));
             self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)
                 .ok()
-                .filter(|ns| (1..self.settings.stretch_ns).contains(ns));
+                .filter(|ns| (1..self.settings.min_branch_ns).contains(ns));
         }
         let gain = branch_yield(&branch, news, new_sites, novelty);
         self.scheduler
@@ -407,7 +411,7 @@ impl Search {
             let mut own = Novelty::default();
             let part = BranchSummary {
                 at_ns,
-                sights: peak.state.clone(),
+                observed: peak.state.clone(),
                 faults: summary.faults,
                 ..BranchSummary::default()
             };
@@ -435,7 +439,7 @@ impl Search {
         let node_id = self.corpus.offer(summary, novelty, left, &mut add);
         let at = node_id.or_else(|| branch.long_run.map(|_| add()))?;
         if let Some(long_run) = branch.long_run {
-            let strategy = branch.arm;
+            let strategy = branch.strategy;
             self.long_runs.insert(long_run, LongRun { at, strategy });
         }
         if self.tree.get(at).depth < self.settings.depth {
@@ -443,7 +447,7 @@ impl Search {
         }
         if novelty.count() > 0 {
             self.recent
-                .add_interesting(branch, &summary.drawn, &self.settings.arms);
+                .add_interesting(branch, &summary.drawn, &self.settings.strategies);
         }
         Some(at)
     }
@@ -465,7 +469,7 @@ impl Search {
         self.assertions.merge(&summary.assertions);
         self.add_traffic(&summary.traffic);
         if branch.technique.is_none() {
-            let stats = self.arms.0.entry(branch.arm).or_default();
+            let stats = self.strategies.0.entry(branch.strategy).or_default();
             stats.add(summary.instructions, novelty.count(), failed);
         }
     }
@@ -510,7 +514,7 @@ impl Search {
             .found
             .values()
             .flat_map(|found| found.others.iter().chain([&found.first]));
-        let unchecked = self.gaps.first.iter().map(|(witness, _)| witness);
+        let unchecked = self.inconclusive.first.iter().map(|(witness, _)| witness);
         failed
             .chain(self.failures.witnesses())
             .chain(unchecked)

@@ -189,12 +189,12 @@ impl StrategyStats {
 
 /// The statistics of every strategy that has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrategyBandit(pub BTreeMap<Strategy, StrategyStats>);
+pub struct StrategyTable(pub BTreeMap<Strategy, StrategyStats>);
 
 /// The exclusive upper bound of generated seeds, which keeps them readable in scenarios.
 pub(super) const SEED_LIMIT: u64 = 1_000_000_000;
 
-impl StrategyBandit {
+impl StrategyTable {
     /// The statistics of the branches since `earlier`.
     pub(super) fn since(&self, earlier: &Self) -> Self {
         let mut added = self.clone();

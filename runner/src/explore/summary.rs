@@ -30,7 +30,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
     let rounds = search.all_rounds().map(|round| RoundSummary {
         cells: round.cells,
         coverage: {
-            coverage += round.new_ways;
+            coverage += round.new_edges;
             coverage
         },
         new: round.new_cells + round.new_outcomes,
@@ -55,7 +55,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         .corpus
         .goal_progress()
         .map(|(goal, value)| GoalSummary {
-            goal: match goal.way {
+            goal: match goal.direction {
                 GoalDirection::Highest => {
                     format!("highest {}", goal.value.trim_start_matches(HIGHEST))
                 }
@@ -83,11 +83,11 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
             .all_rounds()
             .map(|round| round.instructions)
             .fold(0, u64::saturating_add),
-        news_per_mille: search.corpus.novelty_per_mille(),
+        novelty_per_mille: search.corpus.novelty_per_mille(),
         networks: search.traffic.clone(),
-        arms: strategies.collect(),
+        strategies: strategies.collect(),
         rounds: rounds.collect(),
-        moments: nodes.collect(),
+        first_snapshots: nodes.collect(),
         violations: violations.collect(),
         ended: ended.to_owned(),
     }

@@ -115,7 +115,8 @@ pub struct MachineEventLog {
     pub hashed: VirtTime,
     /// Whether the machine last stopped at a regular polling interval rather than at its time
     /// limit.
-    pub on_beat: bool,
+    #[serde(rename = "on_beat")]
+    pub at_poll_interval: bool,
     /// Chunks of console output, each with the time at which it was collected. `None` if recording
     /// is off or the output exceeded the limit.
     said: Option<Vec<(VirtTime, Vec<u8>)>>,
@@ -128,7 +129,7 @@ impl MachineEventLog {
     #[must_use]
     pub fn new(said: bool) -> Self {
         Self {
-            on_beat: true,
+            at_poll_interval: true,
             said: said.then(Vec::new),
             ..Self::default()
         }
@@ -172,7 +173,7 @@ pub struct MachineSnapshot {
 pub enum MachineSnapshotError {
     /// The console output exceeded the recording limit.
     #[error("the console output exceeds the limit of {} MiB", MAX_CONSOLE_BYTES >> 20)]
-    SaidTooMuch,
+    ConsoleTooLarge,
     /// The engine failed, or the machine cannot be created.
     #[error(transparent)]
     Machine(#[from] MachineError),
@@ -195,7 +196,7 @@ impl MachineSnapshot {
         log: &MachineEventLog,
     ) -> Result<Self, MachineSnapshotError> {
         if log.said.is_none() {
-            return Err(MachineSnapshotError::SaidTooMuch);
+            return Err(MachineSnapshotError::ConsoleTooLarge);
         }
         let saved = machine.save().map_err(MachineError::from)?;
         let log = postcard::to_allocvec(log).map_err(io::Error::other)?;

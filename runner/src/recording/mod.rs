@@ -76,8 +76,8 @@ pub struct Recording {
     /// The paths of the input files on the recording host, by content hash.
     pub files: BTreeMap<String, PathBuf>,
     /// The working directory of the recording process, which relative paths refer to.
-    #[serde(default)]
-    pub folder: PathBuf,
+    #[serde(rename = "folder", default)]
+    pub working_dir: PathBuf,
     /// The seed and the overrides of random decisions.
     pub tape: Tape,
     /// The hashes of each node's boot image.
@@ -187,7 +187,7 @@ impl Recording {
     /// Records a finished run.
     #[must_use]
     pub fn new(inputs: RunInputs<'_>, outcome: &RunOutcome) -> Self {
-        let results = outcome.judgements.iter();
+        let results = outcome.results.iter();
         Self {
             chain: outcome.chain.iter().map(HashChainLink::from_hash).collect(),
             events: last_events(outcome),
@@ -209,7 +209,7 @@ impl Recording {
             image_references: inputs.origins.image_references.clone(),
             plan: inputs.plan.clone(),
             files: inputs.origins.files.clone(),
-            folder: std::env::current_dir().unwrap_or_default(),
+            working_dir: std::env::current_dir().unwrap_or_default(),
             tape: inputs.tape.clone(),
             images: inputs.images.iter().map(image_digest).collect(),
             chain: Vec::new(),
@@ -225,7 +225,7 @@ impl Recording {
     /// Resolves the paths of the input files against the directory in which the run was recorded.
     fn resolve_file_paths(&mut self) {
         for path in self.files.values_mut() {
-            *path = resolve_path(&self.folder, &*path);
+            *path = resolve_path(&self.working_dir, &*path);
         }
     }
 

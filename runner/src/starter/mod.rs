@@ -27,11 +27,11 @@ pub enum StarterError {
         name: String,
     },
     /// The path exists and is not an empty directory.
-    #[error("`{}` already exists and is not an empty directory", folder.display())]
+    #[error("`{}` already exists and is not an empty directory", dir.display())]
     #[diagnostic(code(chaosrun::new::exists), help("choose another name"))]
     Exists {
         /// The requested path.
-        folder: PathBuf,
+        dir: PathBuf,
     },
     /// A file or directory cannot be written.
     #[error("cannot write `{}`: {source}", path.display())]
@@ -103,7 +103,7 @@ pub(crate) fn write_in(dir: &Path, language: StarterLanguage) -> Result<String, 
     };
     if !is_free {
         let dir = dir.to_owned();
-        return Err(StarterError::Exists { folder: dir });
+        return Err(StarterError::Exists { dir: dir });
     }
     for (path, text) in servers::files(&name, language).unwrap_or_else(|| files(&name)) {
         let path = dir.join(path);

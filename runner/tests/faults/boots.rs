@@ -254,7 +254,7 @@ fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
     assert!(looked_at.read_errors > 0, "only the kernel reads this disk");
     assert!(counters.begun >= 10, "{counters:?}");
     let problems: Vec<_> = fresh
-        .judgements
+        .results
         .iter()
         .filter(|j| j.failure.is_some())
         .collect();
@@ -467,7 +467,7 @@ fn schedule(stream: &mut Stream) -> Vec<Step> {
             ],
             2 => vec![WorldCommand::Pause { node }],
             3 | 4 => vec![WorldCommand::Resume { node }],
-            5 => vec![WorldCommand::MoveWall {
+            5 => vec![WorldCommand::SetDateOffset {
                 node,
                 moved_ns: stream.below(1 << 40) as i64,
             }],

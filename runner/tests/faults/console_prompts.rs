@@ -115,7 +115,7 @@ fn properties_see_prompts_as_triggers_do() {
     let verdict = |property: &str| {
         let properties = format!("ready console=\"up\"\nproperties {{ {property} }}");
         let outcome = run_printing(&properties, &[(20, "up\n"), (100, ">"), (20, " ")]);
-        outcome.judgements[0].verdict
+        outcome.results[0].verdict
     };
     let eventually =
         |pattern: &str| format!("eventually console={pattern:?} within=\"1s\" after=\"start\"");

@@ -202,5 +202,5 @@ fn faults_without_effect_are_reported_and_not_counted() {
         assert_eq!(outcome.notes.iter().filter(noted).count(), 1, "{kind}");
     }
     // This fault waits for the node to accept commands, but the node stays down.
-    assert_eq!(stages(&outcome, "process-restart"), [FaultStage::LeftOut]);
+    assert_eq!(stages(&outcome, "process-restart"), [FaultStage::Skipped]);
 }

@@ -49,7 +49,7 @@ fn run_in(scenario: &str, code: &[u8]) -> RunOutcome {
 
 /// Returns the verdict and reason of a built-in property.
 fn verdict<'a>(outcome: &'a RunOutcome, property: &str) -> (Verdict, &'a str) {
-    let found = outcome.judgements.iter().find(|j| j.name == property);
+    let found = outcome.results.iter().find(|j| j.name == property);
     let judgement = found.expect("built-in properties are always checked");
     (judgement.verdict, &judgement.reason)
 }

@@ -125,7 +125,7 @@ impl Observed {
 
     /// Formats the failed properties and the consoles for an assertion message.
     fn problems(&self) -> String {
-        let judgements = self.outcome.judgements.iter();
+        let judgements = self.outcome.results.iter();
         let failed = judgements.filter(|judgement| judgement.failure.is_some());
         let reasons: Vec<&str> = failed.map(|judgement| judgement.reason.as_str()).collect();
         format!("{reasons:?}, consoles:\n{}", self.consoles())
@@ -135,7 +135,7 @@ impl Observed {
     pub fn assert_no_failures(&self) {
         let failed = |judgement: &CheckResult| judgement.failure.is_some();
         assert!(
-            !self.outcome.judgements.iter().any(failed),
+            !self.outcome.results.iter().any(failed),
             "{}",
             self.problems()
         );

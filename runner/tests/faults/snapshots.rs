@@ -66,7 +66,7 @@ fn runs_resumed_from_serialized_snapshots_match_an_uninterrupted_run() {
         captures: None,
         boots: &once,
         jumps: None,
-        leg: RunRange::Whole,
+        range: RunRange::Whole,
     };
     let run = |tasks: &[RunTask<'_>]| -> Vec<RunOutcome> {
         let outcomes = run_batch(tasks, 2, &SilentObserver, &|_, outcome| outcome);
@@ -91,7 +91,7 @@ fn runs_resumed_from_serialized_snapshots_match_an_uninterrupted_run() {
     let tasks: Vec<_> = requests
         .iter()
         .map(|request| RunTask {
-            leg: RunRange::To(request),
+            range: RunRange::To(request),
             ..whole
         })
         .collect();
@@ -106,7 +106,7 @@ fn runs_resumed_from_serialized_snapshots_match_an_uninterrupted_run() {
     let mut tasks: Vec<_> = stored
         .iter()
         .map(|stored| RunTask {
-            leg: RunRange::From(stored),
+            range: RunRange::From(stored),
             ..whole
         })
         .collect();
@@ -186,7 +186,7 @@ fn a_ready_snapshot_is_reused_if_only_later_settings_differ() {
         let compiled = compiled(text);
         let tape = chaosrun_simulator::run::tape(&compiled.plan, seed);
         let boots = BootCache::enabled(None);
-        let run = |leg: RunRange<'_>| {
+        let run = |range: RunRange<'_>| {
             let dir = ScratchDir::new();
             let task = RunTask {
                 plan: &compiled.plan,
@@ -196,7 +196,7 @@ fn a_ready_snapshot_is_reused_if_only_later_settings_differ() {
                 captures: Some(dir.path()),
                 boots: &boots,
                 jumps: None,
-                leg,
+                range,
             };
             let mut outcomes = run_batch(&[task], 1, &SilentObserver, &|_, outcome| outcome);
             let outcome = outcomes.remove(0).unwrap().expect("no simulation error");
@@ -254,17 +254,17 @@ fn search_of(
     executor: &mut dyn Executor<BranchRequest>,
     (spec, root): (ClusterSpec<'_>, &RootState),
     rounds: usize,
-    stretch_ns: u64,
+    min_branch_ns: u64,
 ) -> Search {
     let settings = SearchSettings {
         branches: 3,
         depth: 4,
-        stretch_ns,
+        min_branch_ns,
         grid_ns: spec.plan.run.hash_every_ns,
         end_ns: root.end_ns,
         quiet_ns: root.end_ns,
         seed: 1,
-        arms: vec![Strategy::Faults],
+        strategies: vec![Strategy::Faults],
         goals: Vec::new(),
     };
     let tape = spec.tape.without_boot_seed();
@@ -427,7 +427,7 @@ fn trials_and_whole_runs_are_the_same_through_json() {
             captures: None,
             boots: spec.boots,
             jumps: None,
-            leg: RunRange::Whole,
+            range: RunRange::Whole,
         };
         let run = RunRequest::new(chaosrun_simulator::run::tape(spec.plan, 2));
         let expected = execute_one(&mut RunExecutor::new(task, 1), &run).unwrap();
@@ -473,7 +473,7 @@ fn a_search_reuses_a_ready_snapshot_and_is_not_charged_for_boots() {
         captures: Some(dir.path()),
         boots: &boots,
         jumps: None,
-        leg: RunRange::Ready(&stored),
+        range: RunRange::Ready(&stored),
     };
     let outcome = run_batch(&[task], 1, &SilentObserver, &|_, outcome| outcome).remove(0);
     let whole = outcome.unwrap().expect("no simulation error");
@@ -526,7 +526,7 @@ fn seeds_that_share_a_ready_seed_diverge_only_after_readiness() {
             captures: None,
             boots: &BootCache::enabled(None),
             jumps: None,
-            leg: RunRange::Whole,
+            range: RunRange::Whole,
         };
         let mut outcomes = run_batch(&[task], 1, &SilentObserver, &|_, outcome| outcome);
         outcomes.remove(0).unwrap().expect("no simulation error")

@@ -60,7 +60,7 @@ impl NixEnv {
         let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
         let [net, demo] = ["net", "demo"].map(|name| {
             let wanted = GuestCrate {
-                folder: Path::new(PROJECT).join("guests").join(name),
+                dir: Path::new(PROJECT).join("guests").join(name),
                 source: None,
                 bin: format!("chaosrun-{name}"),
                 features: Vec::new(),

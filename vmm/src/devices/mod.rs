@@ -89,7 +89,7 @@ pub enum IpiDestination {
         id: u32,
     },
     /// The sender itself, as a CPU index.
-    Oneself(u32),
+    Sender(u32),
     /// All CPUs.
     All,
     /// All CPUs but the sender.

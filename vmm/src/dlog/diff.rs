@@ -26,7 +26,7 @@ pub struct DlogDivergence {
     /// The number of the first record that differs, from zero.
     pub index: u64,
     /// A short description of the difference.
-    pub what: &'static str,
+    pub description: &'static str,
     /// The preceding records, common to both logs, oldest first.
     pub context: Vec<DlogRecord>,
     /// The left log's record, unless it ended.
@@ -48,17 +48,17 @@ pub fn diff<L: BufRead, R: BufRead>(
     let mut context = VecDeque::with_capacity(CONTEXT + 1);
     for index in 0.. {
         let (a, b) = (left.next().transpose()?, right.next().transpose()?);
-        let what = match (&a, &b) {
+        let description = match (&a, &b) {
             (None, None) => return Ok(None),
             (Some(a), Some(b)) => difference(a, b, ignore),
             (None, Some(_)) => Some("the left log ends"),
             (Some(_), None) => Some("the right log ends"),
         };
-        if let Some(what) = what {
+        if let Some(description) = description {
             let context = context.into();
             return Ok(Some(DlogDivergence {
                 index,
-                what,
+                description,
                 context,
                 left: a,
                 right: b,
@@ -87,7 +87,7 @@ fn difference(a: &DlogRecord, b: &DlogRecord, ignore: DlogIgnore) -> Option<&'st
 
 impl fmt::Display for DlogDivergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "record {}: {}", self.index, self.what)?;
+        writeln!(f, "record {}: {}", self.index, self.description)?;
         for record in &self.context {
             writeln!(f, "  {record}")?;
         }

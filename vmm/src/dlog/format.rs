@@ -49,12 +49,12 @@ pub enum DlogError {
         index: u64,
     },
     /// A record cannot be decoded.
-    #[error("record {index} of the determinism log is damaged: {what}")]
+    #[error("record {index} of the determinism log is damaged: {damage}")]
     Damaged {
         /// The number of the record, from zero.
         index: u64,
         /// A description of the damage.
-        what: String,
+        damage: String,
     },
 }
 
@@ -196,7 +196,7 @@ impl<R: BufRead> DlogReader<R> {
         if !complete || length > TITLE_MAX || !read_full(&mut input, &mut title)? {
             return Err(DlogError::Damaged {
                 index: 0,
-                what: "invalid header".to_owned(),
+                damage: "invalid header".to_owned(),
             });
         }
         let title = String::from_utf8_lossy(&title).into_owned();
@@ -224,9 +224,9 @@ impl<R: BufRead> DlogReader<R> {
         if !read_full(&mut self.input, &mut self.buffer)? {
             return Err(DlogError::Truncated { index: self.index });
         }
-        let damaged = |what: String| DlogError::Damaged {
+        let damaged = |damage: String| DlogError::Damaged {
             index: self.index,
-            what,
+            damage,
         };
         let (body, rest): (RecordBody, _) =
             postcard::take_from_bytes(&self.buffer).map_err(|error| damaged(error.to_string()))?;
@@ -261,10 +261,10 @@ impl<R: BufRead> DlogReader<R> {
                 return Ok(Some(length));
             }
         }
-        let what = format!("its length exceeds the maximum of {RECORD_MAX} bytes");
+        let damage = format!("its length exceeds the maximum of {RECORD_MAX} bytes");
         Err(DlogError::Damaged {
             index: self.index,
-            what,
+            damage,
         })
     }
 }

@@ -122,7 +122,7 @@ fn the_first_divergence_is_reported_with_context() {
     other[8] = DlogEvent::Nmi { vcpu: 0 };
     let (left, right) = (log_of(&every_event()), log_of(&other));
     let found = compare(&left, &right, DlogIgnore::default()).unwrap();
-    assert_eq!((found.index, found.what), (5, "the payloads differ"));
+    assert_eq!((found.index, found.description), (5, "the payloads differ"));
     assert_eq!(found.context.len(), 5);
     assert_eq!(found.left.unwrap().event, every_event()[5]);
     let found = compare(
@@ -134,7 +134,7 @@ fn the_first_divergence_is_reported_with_context() {
         },
     )
     .unwrap();
-    assert_eq!((found.index, found.what), (8, "the events differ"));
+    assert_eq!((found.index, found.description), (8, "the events differ"));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn timestamps_are_compared_unless_ignored() {
     };
     let plain = log_of(&every_event()[..1]);
     let found = compare(&plain, &shifted, DlogIgnore::default()).unwrap();
-    assert_eq!(found.what, "the timestamps differ");
+    assert_eq!(found.description, "the timestamps differ");
     assert_eq!(
         compare(
             &plain,
@@ -166,7 +166,7 @@ fn a_log_that_is_a_prefix_of_the_other_differs_at_its_end() {
     let found = compare(&some, &all, DlogIgnore::default()).unwrap();
     assert!(found.to_string().contains("- (end of the log)"));
     assert_eq!(
-        (found.index, found.what, found.left),
+        (found.index, found.description, found.left),
         (3, "the left log ends", None)
     );
 }

@@ -59,7 +59,7 @@ pub fn run(name: &str) -> Option<ProbeMeasurement> {
     let ProbeResult {
         grade,
         measured,
-        means,
+        consequence,
         blocks,
     } = (probe.run)();
     Some(ProbeMeasurement {
@@ -67,7 +67,7 @@ pub fn run(name: &str) -> Option<ProbeMeasurement> {
         subject: probe.subject.to_owned(),
         grade,
         measured,
-        means,
+        consequence,
         blocks,
     })
 }
@@ -81,7 +81,7 @@ pub fn failed_measurement(name: &str, why: &str) -> Option<ProbeMeasurement> {
         subject: probe.subject.to_owned(),
         grade: ProbeGrade::Bad,
         measured: why.to_owned(),
-        means: means.to_owned(),
+        consequence: means.to_owned(),
         blocks: blocks.to_vec(),
     })
 }
@@ -181,7 +181,7 @@ mod tests {
             subject: "clock".to_owned(),
             grade: ProbeGrade::Bad,
             measured: "stands".to_owned(),
-            means: String::new(),
+            consequence: String::new(),
             blocks: blocks.to_vec(),
         }
     }

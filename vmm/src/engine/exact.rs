@@ -15,7 +15,7 @@ use crate::ram::WarmCaches;
 const XCR0_AVX: u64 = 1 << 2;
 const NO_AVX: EngineError = EngineError::Lacks {
     engine: "exact",
-    what: "AVX with the x86-64-v2 CPU model",
+    feature: "AVX with the x86-64-v2 CPU model",
 };
 
 /// The exact engine: one software CPU per vCPU.

@@ -44,7 +44,7 @@ pub struct EngineOptions {
     pub allow_nondeterminism: bool,
     /// The KVM watchdog's limit: milliseconds of host CPU time that a guest may run without an
     /// exit. It has no effect on guests that exit in time.
-    pub patience_ms: u64,
+    pub watchdog_ms: u64,
     /// The JIT threshold: executions of a block before it is compiled; 0 disables the JIT. Affects
     /// speed only.
     pub compile_after: u8,
@@ -67,7 +67,7 @@ impl EngineOptions {
     /// guest's timers advance only when it is stopped.
     pub const NONDETERMINISTIC: Self = Self {
         allow_nondeterminism: true,
-        patience_ms: 10,
+        watchdog_ms: 10,
         compile_after: CodeCache::COMPILE_AFTER,
         coverage: CoverageScope::Nothing,
     };
@@ -77,7 +77,7 @@ impl Default for EngineOptions {
     fn default() -> Self {
         Self {
             allow_nondeterminism: false,
-            patience_ms: 10_000,
+            watchdog_ms: 10_000,
             compile_after: CodeCache::COMPILE_AFTER,
             coverage: CoverageScope::Nothing,
         }
@@ -96,22 +96,22 @@ pub enum EngineError {
         why: String,
     },
     /// The engine does not support a requested feature.
-    #[error("the {engine} engine does not support {what}")]
+    #[error("the {engine} engine does not support {feature}")]
     Lacks {
         /// The engine's name.
         engine: &'static str,
         /// The missing feature.
-        what: &'static str,
+        feature: &'static str,
     },
     /// A host call failed or behaved unexpectedly.
-    #[error("the {engine} engine failed on vCPU {vcpu}: {what}")]
+    #[error("the {engine} engine failed on vCPU {vcpu}: {description}")]
     Host {
         /// The engine's name.
         engine: &'static str,
         /// The index of the vCPU.
         vcpu: u32,
         /// A description, with the guest's RIP where that helps.
-        what: String,
+        description: String,
     },
     /// The watchdog stopped the guest at a nondeterministic point.
     #[error(
@@ -305,7 +305,7 @@ pub trait Engine: Send {
         let _ = (vcpu, watched);
         Err(EngineError::Lacks {
             engine: self.name(),
-            what: "breakpoints or watchpoints; use the exact engine",
+            feature: "breakpoints or watchpoints; use the exact engine",
         })
     }
 

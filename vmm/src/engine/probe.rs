@@ -46,7 +46,8 @@ pub struct ProbeMeasurement {
     /// The observed behavior.
     pub measured: String,
     /// The consequence for scenarios.
-    pub means: String,
+    #[serde(rename = "means")]
+    pub consequence: String,
     /// The capabilities that this result rules out.
     pub blocks: Vec<BlockedFeature>,
 }
@@ -56,7 +57,7 @@ pub struct ProbeMeasurement {
 pub(super) struct ProbeResult {
     pub grade: ProbeGrade,
     pub measured: String,
-    pub means: String,
+    pub consequence: String,
     pub blocks: Vec<BlockedFeature>,
 }
 

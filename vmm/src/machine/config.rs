@@ -224,7 +224,7 @@ pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
         shutdown: None,
         unclaimed: 0,
         timer_delay: 0,
-        attention: LockupWatchdog::default(),
+        watchdog: LockupWatchdog::default(),
         tsc_read: None,
         introduced,
         introduced_at: 0,

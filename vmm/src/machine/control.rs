@@ -57,7 +57,7 @@ impl Machine {
     pub fn skip_to(&mut self, time: VirtTime) {
         self.platform.state.clock.jump(time);
         let now = self.now();
-        self.platform.state.attention.restart_after_pause(now);
+        self.platform.state.watchdog.restart_after_pause(now);
     }
 
     /// Makes the local APIC timers expire `by_ns` nanoseconds late; zero ends the delay.

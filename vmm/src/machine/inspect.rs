@@ -50,14 +50,17 @@ pub type BreakpointCondition = Arc<dyn Fn(&Machine, &CpuState) -> bool + Send + 
 #[derive(Clone, Default)]
 pub struct BreakpointSet {
     /// The instruction and data addresses.
-    pub what: WatchSet,
+    pub addresses: WatchSet,
     /// The condition on breakpoint hits; `None` accepts all.
     pub counts: Option<BreakpointCondition>,
 }
 
 impl From<WatchSet> for BreakpointSet {
-    fn from(what: WatchSet) -> Self {
-        Self { what, counts: None }
+    fn from(addresses: WatchSet) -> Self {
+        Self {
+            addresses,
+            counts: None,
+        }
     }
 }
 
@@ -67,7 +70,7 @@ impl BreakpointSet {
             (Some(own), Some(other)) => Arc::ptr_eq(own, other),
             (own, other) => own.is_none() && other.is_none(),
         };
-        counts && self.what == other.what
+        counts && self.addresses == other.addresses
     }
 }
 
@@ -96,7 +99,7 @@ impl Machine {
             return Ok(());
         }
         for vcpu in 0..self.engine.vcpus() {
-            self.engine.watch(vcpu, &breakpoints.what)?;
+            self.engine.watch(vcpu, &breakpoints.addresses)?;
         }
         self.breakpoints.active = Some(breakpoints.clone());
         Ok(())

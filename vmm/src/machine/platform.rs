@@ -93,7 +93,8 @@ pub struct PlatformState {
     /// The injected delay of the local APIC timers, in nanoseconds.
     pub timer_delay: u64,
     /// The hard-lockup watchdog.
-    pub attention: LockupWatchdog,
+    #[serde(rename = "attention")]
+    pub watchdog: LockupWatchdog,
     /// When the guest last read the TSC, if the engine intercepts that.
     pub tsc_read: Option<VirtTime>,
     /// Whether the node's identity is visible: the guest has requested it, or it was never hidden.

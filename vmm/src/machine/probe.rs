@@ -198,10 +198,10 @@ impl Machine {
             return Ok(());
         };
         if self.engine.name() != "exact" {
-            let what = "probes for debugging; use the exact engine";
+            let feature = "probes for debugging; use the exact engine";
             return Err(EngineError::Lacks {
                 engine: self.engine.name(),
-                what,
+                feature,
             });
         }
         self.ram.watch_writes(probe.watched_ranges());

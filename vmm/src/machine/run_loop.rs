@@ -42,7 +42,7 @@ impl Machine {
                 return Ok(MachineStop::Reached);
             }
             let mut deadline = self.platform.expire();
-            if self.now() >= self.platform.state.attention.next() {
+            if self.now() >= self.platform.state.watchdog.next() {
                 self.check_lockups()?;
             }
             if self.identity_requested()? {
@@ -68,7 +68,7 @@ impl Machine {
                     .scheduler
                     .stall_end()
                     .map_or(until, |end| end.min(until));
-                let next_check = self.platform.state.attention.next();
+                let next_check = self.platform.state.watchdog.next();
                 let until = until.min(next_check);
                 match self.platform.probe.clone() {
                     Some(probe) => self.run_probed_timeslice(&probe, timeslice, deadline, until)?,
@@ -291,7 +291,7 @@ impl Machine {
         // Another interrupt is already deliverable, or an NMI is blocked by the previous one: check
         // again after one instruction.
         let at_once = wanted && interruptible || self.platform.state.signals[vcpu as usize].nmi;
-        let watched = self.platform.state.attention.is_watched(vcpu);
+        let watched = self.platform.state.watchdog.is_watched(vcpu);
         let window = (wanted || watched) && !at_once;
         if window != (self.interrupt_windows >> vcpu & 1 != 0) {
             self.engine.request_interrupt_window(vcpu, window);
@@ -309,7 +309,7 @@ impl Machine {
             .filter(|vcpu| self.engine.activity(*vcpu) == ActivityState::Running)
             .filter(|vcpu| !self.engine.interruptible(*vcpu))
             .fold(0, |set, vcpu| set | 1 << vcpu);
-        let lost: u32 = self.platform.state.attention.check(now, masked);
+        let lost: u32 = self.platform.state.watchdog.check(now, masked);
         for vcpu in (0..self.engine.vcpus()).filter(|vcpu| lost >> vcpu & 1 != 0) {
             let rip = self.engine.state(vcpu)?.rip;
             let kind = MachineOutputKind::Event(MachineEvent::IgnoresInterrupts { vcpu, rip });
@@ -320,7 +320,7 @@ impl Machine {
 
     /// Tells the lockup watchdog that `vcpu` is interruptible, and reports the end of a lockup.
     fn clear_lockup(&mut self, vcpu: u32) {
-        if self.platform.state.attention.clear(vcpu) {
+        if self.platform.state.watchdog.clear(vcpu) {
             let kind = MachineOutputKind::Event(MachineEvent::TakesInterrupts { vcpu });
             self.platform.outputs.push(self.now(), kind);
         }

@@ -267,7 +267,7 @@ impl MachinePlatform {
             shutdown: state.shutdown,
             unclaimed: state.unclaimed,
             timer_delay: state.timer_delay,
-            attention: state.attention.clone(),
+            watchdog: state.watchdog.clone(),
             tsc_read: state.tsc_read,
             introduced: state.introduced,
             introduced_at: state.introduced_at,

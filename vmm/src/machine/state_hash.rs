@@ -126,7 +126,7 @@ fn platform_digests(state: &PlatformState) -> Vec<(String, u128)> {
         shutdown,
         unclaimed,
         timer_delay,
-        attention,
+        watchdog,
         wall,
         tsc_read,
         introduced,
@@ -153,6 +153,6 @@ fn platform_digests(state: &PlatformState) -> Vec<(String, u128)> {
     add("sdk", digest_of(sdk));
     add("reset", digest_of(&(reset, shutdown)));
     add("signals", digest_of(&(signals, unclaimed)));
-    add("attention", digest_of(attention));
+    add("attention", digest_of(watchdog));
     digests
 }

@@ -55,7 +55,7 @@ pub enum WorldCommand {
     },
     /// Sets the total offset of a node's date, across restarts. A running kernel does not reread
     /// the date, so the caller must also notify the guest.
-    MoveWall {
+    SetDateOffset {
         /// The node's index.
         node: usize,
         /// The offset in nanoseconds; 0 removes it.

@@ -103,10 +103,10 @@ pub enum WorldError {
         source: AffinityError,
     },
     /// Two nodes or networks have the same name, so their tape streams would collide.
-    #[error("there are two {what} called `{name}`")]
+    #[error("there are two {kind} called `{name}`")]
     Twice {
         /// `nodes` or `networks`.
-        what: &'static str,
+        kind: &'static str,
         /// The name.
         name: String,
     },
@@ -477,7 +477,7 @@ impl World {
         let mut frames: Vec<_> = self
             .pending
             .iter()
-            .filter_map(|pending| match &pending.what {
+            .filter_map(|pending| match &pending.emission {
                 NodeEmission::Frame { nic, bytes } => {
                     Some((pending.time, pending.node, *nic, bytes))
                 }
@@ -506,7 +506,7 @@ impl World {
             | WorldCommand::Resume { node }
             | WorldCommand::Throttle { node, .. }
             | WorldCommand::Drift { node, .. }
-            | WorldCommand::MoveWall { node, .. }
+            | WorldCommand::SetDateOffset { node, .. }
             | WorldCommand::Input { node, .. }
             | WorldCommand::Control { node, .. }
             | WorldCommand::DelayTimers { node, .. }
@@ -532,7 +532,7 @@ impl World {
             WorldCommand::Resume { .. } => node.resume(now),
             WorldCommand::Throttle { num, den, .. } => node.throttle(num, den),
             WorldCommand::Drift { ppb, .. } => node.state.clock.set_drift(now, ppb),
-            WorldCommand::MoveWall { moved_ns, .. } => node.set_realtime_offset(moved_ns),
+            WorldCommand::SetDateOffset { moved_ns, .. } => node.set_realtime_offset(moved_ns),
             WorldCommand::Input { input, .. } => {
                 node.input(input);
             }
@@ -621,14 +621,14 @@ impl World {
 }
 
 fn check_names<'a>(
-    what: &'static str,
+    kind: &'static str,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<(), WorldError> {
     let mut seen = std::collections::BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
             let name = name.clone();
-            return Err(WorldError::Twice { what, name });
+            return Err(WorldError::Twice { kind, name });
         }
     }
     Ok(())

@@ -31,7 +31,8 @@ pub(super) struct PendingEmission {
     pub time: VirtTime,
     pub node: usize,
     pub number: u64,
-    pub what: NodeEmission,
+    #[serde(rename = "what")]
+    pub emission: NodeEmission,
 }
 
 /// A frame or an event from a node.
@@ -65,7 +66,7 @@ impl World {
         // within a parallel window.
         self.code.flush_patches();
         let done = match self.code.covered() {
-            CoverageScope::Nothing | CoverageScope::Told => self.dispatcher.run(jobs),
+            CoverageScope::Nothing | CoverageScope::Reported => self.dispatcher.run(jobs),
             // Coverage counters are shared and not atomic, so run on one thread.
             _ => jobs.into_iter().map(WindowJob::run).collect(),
         };
@@ -103,7 +104,7 @@ impl World {
         }
         for pending in &self.pending {
             if let (NodeEmission::Frame { .. }, Some(lookahead)) =
-                (&pending.what, self.lookahead[pending.node])
+                (&pending.emission, self.lookahead[pending.node])
             {
                 end = end.min(pending.time.after(lookahead));
             }
@@ -274,13 +275,13 @@ impl World {
 
     /// Queues an emission at `time`, or now if that has passed. A drift change in the middle of an
     /// instruction can map that instruction's end to before the change.
-    pub(super) fn push(&mut self, node: usize, time: VirtTime, what: NodeEmission) {
+    pub(super) fn push(&mut self, node: usize, time: VirtTime, emission: NodeEmission) {
         self.emitted += 1;
         self.pending.push(PendingEmission {
             time: time.max(self.now),
             node,
             number: self.emitted,
-            what,
+            emission,
         });
     }
 
@@ -292,10 +293,13 @@ impl World {
             .pending
             .partition_point(|pending| pending.time < self.now);
         for PendingEmission {
-            time, node, what, ..
+            time,
+            node,
+            emission,
+            ..
         } in self.pending.drain(..ready)
         {
-            match what {
+            match emission {
                 NodeEmission::Frame { nic, mut bytes } => {
                     let impairment = self.connections.apply(node, &mut bytes);
                     self.fabric

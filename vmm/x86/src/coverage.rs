@@ -30,7 +30,7 @@ pub enum CoverageScope {
     Nothing,
     /// Only the edges that instrumented guests report by writing 32 bits to the fifth of the
     /// [`OpenPorts`](crate::OpenPorts): an ID in the low 17 bits and a count in the high 8.
-    Told,
+    Reported,
     /// Conditional branches of processes whose TSS I/O permission bitmap grants the coverage port.
     /// Threads and child processes inherit the permission, even across exec.
     Chosen,
@@ -53,7 +53,8 @@ impl CoverageScope {
 pub struct EdgeHit {
     /// The edge ID: `2n` if branch `n` was not taken and `2n + 1` if it was, or 2^17 plus an ID
     /// that the guest reported. IDs below 2^17 are hashes, and those from 2^18 are exact.
-    pub way: u32,
+    #[serde(rename = "way")]
+    pub edge: u32,
     /// The hit count modulo 2^32. For a guest-reported edge, the highest count reported.
     pub times: u32,
 }
@@ -61,7 +62,7 @@ pub struct EdgeHit {
 impl EdgeHit {
     /// The ID that the guest reported, or `None` if the CPU counted this edge.
     pub fn guest_id(self) -> Option<u32> {
-        self.way
+        self.edge
             .checked_sub(EDGES as u32)
             .filter(|id| *id < EDGES as u32)
     }
@@ -103,7 +104,7 @@ impl CoverageMap {
     pub(crate) fn new(scope: CoverageScope, pages: Option<Arc<ProgramPages>>) -> Self {
         let length = match scope {
             CoverageScope::Nothing => 0,
-            CoverageScope::Told => 2 * EDGES,
+            CoverageScope::Reported => 2 * EDGES,
             _ => 2 * (2 * EDGES + pages.as_ref().map_or(0, |_| EXACT_EDGES)),
         };
         Self {
@@ -150,13 +151,13 @@ impl CoverageMap {
     /// counts none.
     pub(crate) fn counters(&self, is_ignored: bool) -> *const AtomicU32 {
         match self.scope {
-            CoverageScope::Nothing | CoverageScope::Told => std::ptr::null(),
+            CoverageScope::Nothing | CoverageScope::Reported => std::ptr::null(),
             _ if is_ignored => self.counters[self.counters.len() / 2..].as_ptr(),
             _ => self.counters.as_ptr(),
         }
     }
 
-    /// Records an edge that the guest reported; see [`CoverageScope::Told`].
+    /// Records an edge that the guest reported; see [`CoverageScope::Reported`].
     pub(crate) fn record_guest_edge(&self, report: u32) {
         if let Some(counter) = self.counters.get(EDGES + report as usize % EDGES) {
             counter.fetch_max(report >> 24, Ordering::Relaxed);
@@ -169,7 +170,7 @@ impl CoverageMap {
         let mut read = |way: u32, counter: &AtomicU32| {
             if let times @ 1.. = counter.load(Ordering::Relaxed) {
                 counter.store(if resets { 0 } else { times }, Ordering::Relaxed);
-                edges.push(EdgeHit { way, times });
+                edges.push(EdgeHit { edge: way, times });
             }
         };
         for (way, counter) in (0..2 * EDGES as u32).zip(self.counters.iter()) {

@@ -523,7 +523,8 @@ impl Cpu {
         let jit = &mut unsafe { code.as_mut() }.jit;
         if self.jump_cache.binding_epoch != jit.binding_epoch() {
             self.jump_cache.binding_epoch = jit.binding_epoch();
-            jit.counts.shortcuts_forgotten += self.tlb.clear_unbound_code(|index| jit.bound(index));
+            jit.counts.fast_entries_cleared +=
+                self.tlb.clear_unbound_code(|index| jit.bound(index));
         }
     }
 

@@ -29,13 +29,14 @@ pub enum CpuExit {
 /// An instruction, or a use of one, that this CPU does not implement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error(
-    "vCPU {vcpu} executed {what} ({bytes:02x?}) at {rip:#x} in {bits}-bit mode, which is not implemented"
+    "vCPU {vcpu} executed {description} ({bytes:02x?}) at {rip:#x} in {bits}-bit mode, which is not implemented"
 )]
 pub struct Unimplemented {
     /// The index of the virtual CPU.
     pub vcpu: u32,
     /// The instruction in Intel syntax, with a description of the missing feature if there is one.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub description: String,
     /// The bytes of the instruction.
     pub bytes: Vec<u8>,
     /// The instruction pointer.

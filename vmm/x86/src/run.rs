@@ -510,7 +510,7 @@ impl Cpu {
     }
 
     /// Builds the exit for an unimplemented instruction, including its bytes.
-    pub(crate) fn unimplemented(&mut self, what: String) -> CpuExit {
+    pub(crate) fn unimplemented(&mut self, description: String) -> CpuExit {
         let mut bytes = Vec::new();
         let start = self.code_linear(self.rip);
         let user = self.cpl == 3;
@@ -537,14 +537,14 @@ impl Cpu {
         if instruction.len() > 0 && instruction.len() <= bytes.len() {
             bytes.truncate(instruction.len());
         }
-        let what = if what.is_empty() {
+        let description = if description.is_empty() {
             code::disassemble(&instruction)
         } else {
-            format!("{} ({what})", code::disassemble(&instruction))
+            format!("{} ({description})", code::disassemble(&instruction))
         };
         CpuExit::Unimplemented(Box::new(Unimplemented {
             vcpu: self.id,
-            what,
+            description,
             bytes,
             rip: self.rip,
             bits: self.mode.bits,

@@ -55,7 +55,7 @@ pub(super) fn read(
 
 fn invalid(path: &Path) -> impl Fn(String) -> ArtifactError + Copy {
     move |why| ArtifactError::Container {
-        what: format!("`{}`", path.display()),
+        image: format!("`{}`", path.display()),
         why,
     }
 }

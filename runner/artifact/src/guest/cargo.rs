@@ -48,23 +48,23 @@ impl<'a> CargoBuild<'a> {
         wanted: &'a GuestCrate,
     ) -> Result<Self, ArtifactError> {
         let bad = |why: String| ArtifactError::BadCrate {
-            folder: wanted.folder.clone(),
+            dir: wanted.dir.clone(),
             why,
         };
         let is_trusted = store.runs_commands();
         // Hashing the sources runs cargo if the lock file is missing.
         let is_locked = |root: PathBuf| root.join("Cargo.lock").exists();
-        if !is_trusted && super::project(&wanted.folder).is_some_and(|root| !is_locked(root)) {
+        if !is_trusted && super::project(&wanted.dir).is_some_and(|root| !is_locked(root)) {
             return Err(not_run(wanted));
         }
-        let sources = sources::sources(&wanted.folder, true).map_err(|p| bad(p.to_string()))?;
+        let sources = sources::sources(&wanted.dir, true).map_err(|p| bad(p.to_string()))?;
         if wanted.source.as_ref().is_some_and(|s| *s != sources.blake3) {
             return Err(ArtifactError::Changed {
-                path: wanted.folder.clone(),
+                path: wanted.dir.clone(),
             });
         }
         let folder =
-            fs::canonicalize(&wanted.folder).map_err(ArtifactError::io("find", &wanted.folder))?;
+            fs::canonicalize(&wanted.dir).map_err(ArtifactError::io("find", &wanted.dir))?;
         Ok(Self {
             wanted,
             sources,

@@ -135,7 +135,7 @@ pub(super) fn require_cargo(what: &str) -> Result<(), ArtifactError> {
     match process::is_installed("cargo") {
         true => Ok(()),
         false => Err(ArtifactError::MissingTools {
-            what: what.to_owned(),
+            step: what.to_owned(),
             missing: vec!["`cargo`".to_owned()],
             packages: vec!["rustup".to_owned()],
         }),

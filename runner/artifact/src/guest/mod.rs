@@ -35,7 +35,7 @@ pub const SDK_SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestCrate {
     /// The package's directory.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The source hash in the plan. `None` accepts the current sources.
     pub source: Option<String>,
     /// The name of the binary target.

@@ -42,7 +42,7 @@ fn project(main: &str) -> tempfile::TempDir {
 
 fn app(root: &Path) -> GuestCrate {
     GuestCrate {
-        folder: root.join("app"),
+        dir: root.join("app"),
         source: None,
         bin: "app".to_owned(),
         features: Vec::new(),

@@ -41,7 +41,7 @@ impl<'a> VerifiedContents<'a> {
             .get(hash)
             .cloned()
             .ok_or_else(|| ArtifactError::NoOrigin {
-                what: what.to_owned(),
+                kind: what.to_owned(),
                 hash: hash.to_owned(),
             })
     }

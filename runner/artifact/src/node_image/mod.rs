@@ -538,7 +538,7 @@ impl<'a> ImageBuilder<'a> {
         sancov: bool,
     ) -> Result<guest::GuestCrate, ArtifactError> {
         Ok(guest::GuestCrate {
-            folder: self.contents.path(source, "the crate")?,
+            dir: self.contents.path(source, "the crate")?,
             source: Some(source.hash().to_owned()),
             bin: bin.to_owned(),
             features: features.to_vec(),

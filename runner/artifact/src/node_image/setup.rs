@@ -217,7 +217,7 @@ impl LaunchSpec {
         root: &Initrd,
     ) -> Result<(), ArtifactError> {
         let missing = |kind: &str, which: &str| ArtifactError::Container {
-            what: format!("the image of the guest `{name}`"),
+            image: format!("the image of the guest `{name}`"),
             why: format!("the {kind} `{which}` does not exist in the image"),
         };
         let resolve = |user: &String| image_user(root, user).ok_or_else(|| missing("user", user));

@@ -67,7 +67,7 @@ impl LaunchSpec {
         start.directory = Some(settings.directory.clone()).filter(|path| !path.is_empty());
         if guest.user.is_none() {
             let wrong = || ArtifactError::Container {
-                what: format!("the image of the guest `{name}`"),
+                image: format!("the image of the guest `{name}`"),
                 why: format!("its user `{}` does not exist in the image", settings.user),
             };
             let (ids, home) = image_user(root, &settings.user).ok_or_else(wrong)?;

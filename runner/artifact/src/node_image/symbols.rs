@@ -41,7 +41,7 @@ impl ImageBuilder<'_> {
             } => {
                 let wanted = self.wanted(source, bin, features, *sancov)?;
                 let path = guest::with_symbols(self.store, &wanted)?;
-                (path, guest::project(&wanted.folder))
+                (path, guest::project(&wanted.dir))
             }
             GuestSource::Binary { file } => (self.contents.path(file, "a program")?, None),
             _ => return Ok(None),
@@ -69,7 +69,7 @@ impl ImageBuilder<'_> {
         Some(GuestSymbols {
             program: fs::read(program).ok()?.into(),
             path,
-            sources: guest::project(&wanted.folder),
+            sources: guest::project(&wanted.dir),
         })
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn compile_all(root: &Path, context: &BuildContext<'_>) -> Result<(),
     match ran.status.code() {
         Some(0 | 1) if compiled.is_dir() => Ok(()),
         _ => Err(ArtifactError::Build {
-            what: format!("compiling the modules of {version} ({})", ran.status),
+            step: format!("compiling the modules of {version} ({})", ran.status),
             output: tail(&String::from_utf8_lossy(&ran.stderr)),
             log: context.log.to_owned(),
         }),

@@ -39,7 +39,8 @@ pub struct CheckResult {
     /// A one-line explanation of the verdict, for display only.
     pub reason: String,
     /// The time and node of the deciding observation.
-    pub moment: Option<TimelinePoint>,
+    #[serde(rename = "moment")]
+    pub at: Option<TimelinePoint>,
     /// The assertion's location in the guest's source.
     pub guest_location: Option<FileLocation>,
     /// The observations that support the verdict.
@@ -110,7 +111,7 @@ impl CheckResult {
             origin,
             verdict,
             reason,
-            moment: None,
+            at: None,
             guest_location: None,
             evidence: Vec::new(),
             seqs: Vec::new(),
@@ -166,7 +167,7 @@ impl CheckResult {
     /// observation.
     #[must_use]
     pub fn observed_at(mut self, observation: &ObservationRef) -> Self {
-        self.moment = Some(observation.point());
+        self.at = Some(observation.point());
         self.seqs.push(observation.seq);
         self
     }
@@ -174,7 +175,7 @@ impl CheckResult {
     /// Sets the result's time, without a node.
     #[must_use]
     pub fn at(mut self, time_ns: u64) -> Self {
-        self.moment = Some(TimelinePoint::at(time_ns));
+        self.at = Some(TimelinePoint::at(time_ns));
         self
     }
 
@@ -230,7 +231,7 @@ impl CheckResult {
         property.reason.clone_from(&self.reason);
         property.declared_at = declared_at;
         property.guest_location.clone_from(&self.guest_location);
-        property.moment.clone_from(&self.moment);
+        property.at.clone_from(&self.at);
         property.evidence.clone_from(&self.evidence);
         property.counts = self.counts;
         property.checked.clone_from(&self.checked);
@@ -257,7 +258,7 @@ impl CheckResult {
             property: self.name.clone(),
             kind: self.failure.unwrap_or(FindingKind::Invariant),
             summary: self.reason.clone(),
-            moment: self.moment.clone().unwrap_or_default(),
+            at: self.at.clone().unwrap_or_default(),
             seed: seed.to_string(),
             evidence: self.evidence.clone(),
             nearest_events,

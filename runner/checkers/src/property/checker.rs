@@ -9,7 +9,7 @@ pub struct RunEnd {
     /// Virtual time in nanoseconds.
     pub time_ns: u64,
     /// Whether the run completed, and why not.
-    pub how: RunEndKind,
+    pub kind: RunEndKind,
 }
 
 impl RunEnd {
@@ -18,7 +18,7 @@ impl RunEnd {
     pub const fn completed(time_ns: u64) -> Self {
         Self {
             time_ns,
-            how: RunEndKind::Completed,
+            kind: RunEndKind::Completed,
         }
     }
 
@@ -27,7 +27,7 @@ impl RunEnd {
     pub fn cut(time_ns: u64, why: &str) -> Self {
         Self {
             time_ns,
-            how: RunEndKind::Cut {
+            kind: RunEndKind::Cut {
                 why: why.to_owned(),
             },
         }
@@ -37,7 +37,7 @@ impl RunEnd {
     /// proves nothing about events that did not occur in it.
     #[must_use]
     pub fn cut_short(&self) -> Option<String> {
-        match &self.how {
+        match &self.kind {
             RunEndKind::Completed => None,
             RunEndKind::Cut { why } => Some(format!("the run stopped early: {why}")),
             RunEndKind::NotReady { nodes } => Some(format!(

@@ -166,7 +166,7 @@ fn convert_operation(operation: Operation) -> Vec<ObservationKind> {
 fn convert_init_report(report: Report) -> InitObservation {
     match report {
         Report::Stage { name } => InitObservation::Stage(name),
-        Report::Trouble { text } => InitObservation::Trouble(text),
+        Report::Trouble { text } => InitObservation::Error(text),
         Report::ProcessStarted { process, pid, .. } => InitObservation::Started { process, pid },
         Report::ProcessNotStarted { process, reason } => {
             InitObservation::NotStarted { process, reason }

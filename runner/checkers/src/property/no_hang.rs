@@ -69,10 +69,10 @@ impl NoHangChecker {
 
     fn node_changed(&mut self, observation: &Observation<'_>, node: &str, change: &NodeChange) {
         match change {
-            NodeChange::Stuck { how } => {
+            NodeChange::Stuck { kind } => {
                 self.stuck
                     .entry(node.to_owned())
-                    .or_insert_with(|| (ObservationRef::of(observation), *how));
+                    .or_insert_with(|| (ObservationRef::of(observation), *kind));
             }
             NodeChange::Unstuck => {
                 self.stuck.remove(node);
@@ -84,8 +84,8 @@ impl NoHangChecker {
                 self.paused.remove(node);
                 self.restart_clocks(&[node.to_owned()], observation.time_ns);
             }
-            NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
-                self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
+            NodeChange::Unimplemented { feature } if self.unimplemented.is_none() => {
+                self.unimplemented = Some((ObservationRef::of(observation), feature.clone()));
             }
             _ => {}
         }
@@ -98,7 +98,7 @@ impl NoHangChecker {
     /// The time and reason of the failure, if a selected node did not become ready.
     fn not_ready(&self, end: &RunEnd) -> Option<(TimelinePoint, String)> {
         let ours = |node: &&String| self.nodes.contains(*node);
-        match &end.how {
+        match &end.kind {
             RunEndKind::NotReady { nodes } => {
                 let ours: Vec<&str> = nodes.iter().filter(ours).map(String::as_str).collect();
                 let time = human_duration(self.ready_within_ns);
@@ -185,7 +185,7 @@ impl Checker for NoHangChecker {
         self.advance(end.time_ns);
         // A node that nothing can wake has hung, even if the run ended before the time limit.
         let dead = |(_, (_, how)): &(&String, &(ObservationRef, StuckKind))| {
-            *how == StuckKind::HaltedForEver
+            *how == StuckKind::HaltedForever
         };
         if self.hung.is_none() {
             let mut stuck = self.stuck.iter().filter(dead);
@@ -202,7 +202,7 @@ impl Checker for NoHangChecker {
         let result = if let Some((observation, how)) = &self.hung {
             let for_long = human_duration(self.within_ns);
             let reason = match how {
-                StuckKind::HaltedForEver => format!(
+                StuckKind::HaltedForever => format!(
                     "{} halted, and no interrupt can wake it",
                     observation.node_name()
                 ),
@@ -213,7 +213,7 @@ impl Checker for NoHangChecker {
                 ),
             };
             let stall = match how {
-                StuckKind::HaltedForEver => "halted",
+                StuckKind::HaltedForever => "halted",
                 StuckKind::InterruptsOff { .. } => "spins with interrupts disabled",
             };
             fail(reason)
@@ -227,7 +227,7 @@ impl Checker for NoHangChecker {
             .observed_at(observation)
         } else if let Some((moment, reason)) = self.not_ready(end) {
             let mut result = fail(reason).because(FailureCause::Stall("never ready".to_owned()));
-            result.moment = Some(moment);
+            result.at = Some(moment);
             result
         } else if let Some((observation, _)) = self.stuck.values().next() {
             let time = human_duration(end.time_ns.saturating_sub(observation.time_ns));

@@ -156,8 +156,8 @@ impl NoPanicChecker {
                 ObservationRef::of(observation),
                 FailureCause::TripleFault(node.to_owned()),
             ),
-            NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
-                self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
+            NodeChange::Unimplemented { feature } if self.unimplemented.is_none() => {
+                self.unimplemented = Some((ObservationRef::of(observation), feature.clone()));
             }
             _ => {}
         }

@@ -262,7 +262,7 @@ pub enum InitObservation {
         reason: String,
     },
     /// Init hit a non-fatal error and continues.
-    Trouble(String),
+    Error(String),
     /// All supervised programs have exited, and none will be restarted.
     AllEnded,
     /// Like `AllEnded`, and no other process is left either.
@@ -321,7 +321,7 @@ pub enum NodeChange {
     /// The node is halted with nothing scheduled to wake it, or spins with interrupts disabled.
     Stuck {
         /// The kind of hang.
-        how: StuckKind,
+        kind: StuckKind,
     },
     /// The node is making progress again.
     Unstuck,
@@ -330,7 +330,7 @@ pub enum NodeChange {
     /// The guest used a feature that chaosrun does not implement.
     Unimplemented {
         /// A description of the feature.
-        what: String,
+        feature: String,
     },
 }
 
@@ -338,7 +338,7 @@ pub enum NodeChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StuckKind {
     /// All vCPUs are halted, and no interrupt can wake them.
-    HaltedForEver,
+    HaltedForever,
     /// A vCPU keeps running with interrupts disabled.
     InterruptsOff {
         /// The vCPU's index.

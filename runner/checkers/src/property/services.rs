@@ -322,7 +322,7 @@ impl ServicesChecker {
                 }
             };
             let result = CheckResult {
-                moment: Some(TimelinePoint::on(node, now_ns)),
+                at: Some(TimelinePoint::on(node, now_ns)),
                 origin: PropertyOrigin::BuiltIn,
                 ..result
             };
@@ -447,7 +447,7 @@ impl Checker for ServicesChecker {
                     .remove(observation.node.unwrap_or_default());
             }
             ObservationKind::Phase(RunPhase::Quiet) => self.quiet_ns = Some(observation.time_ns),
-            ObservationKind::Init(InitObservation::Trouble(error)) => {
+            ObservationKind::Init(InitObservation::Error(error)) => {
                 let node = observation.node.unwrap_or_default().to_owned();
                 self.init_errors
                     .entry(node)

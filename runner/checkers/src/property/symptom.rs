@@ -93,10 +93,7 @@ impl LastWords {
 
     /// Adds the last words of the result's node to a failure that is about a program's end.
     pub fn attach_to(&self, mut result: CheckResult) -> CheckResult {
-        let node = result
-            .moment
-            .as_ref()
-            .and_then(|moment| moment.node.as_ref());
+        let node = result.at.as_ref().and_then(|moment| moment.node.as_ref());
         let (
             Some(end),
             Some(FailureCause::Program {

@@ -131,7 +131,7 @@ pub fn window_limit() -> impl Fn() -> Option<String> + Sync {
 }
 
 /// Runs a cluster. Returns the outcome and the packet capture.
-pub fn run(spec: ClusterSpec<'_>, leg: RunRange<'_>) -> FuzzResult<(RunOutcome, Vec<u8>)> {
+pub fn run(spec: ClusterSpec<'_>, range: RunRange<'_>) -> FuzzResult<(RunOutcome, Vec<u8>)> {
     let ClusterSpec {
         plan,
         images,
@@ -149,7 +149,7 @@ pub fn run(spec: ClusterSpec<'_>, leg: RunRange<'_>) -> FuzzResult<(RunOutcome, 
         boots,
         captures: None,
         jumps: None,
-        leg,
+        range,
     };
     let dir = tempfile::tempdir()?;
     let request = RunRequest {

@@ -97,7 +97,7 @@ pub static RESULTS: LazyLock<Vec<SampleDocument>> = LazyLock::new(|| {
     );
     // The search ignores most of a result that has a failure or nothing new.
     branch.summary.failures.clear();
-    branch.summary.sights.outcomes.insert(1);
+    branch.summary.observed.outcomes.insert(1);
     branch.sites[0].event.call.site = 99;
     let mut epoch: serde_json::Value = serde_json::from_str(&SAMPLE_EPOCH[2]).expect("a report");
     epoch["sites"] = json!([[branch.sites[0], [1]]]);

@@ -59,12 +59,12 @@ pub fn fresh_search(islands: u64) -> Search {
     let settings = SearchSettings {
         branches: 4,
         depth: 8,
-        stretch_ns: 500_000,
+        min_branch_ns: 500_000,
         grid_ns: 500_000,
         end_ns: root.end_ns,
         quiet_ns: root.end_ns,
         seed: 1,
-        arms: Strategy::for_mode(explore.mode, &PLAN),
+        strategies: Strategy::for_mode(explore.mode, &PLAN),
         goals: Vec::new(),
     };
     new_search(settings, &PLAN, &explore, root)
@@ -83,13 +83,13 @@ pub static GROWN: LazyLock<Search> = LazyLock::new(|| {
 pub fn invent_result(at_ns: u64, rng: &mut Rng) -> BranchResult {
     let mut result = START.1.clone();
     let summary = &mut result.summary;
-    (summary.at_ns, summary.over, summary.crashes) = (at_ns, at_ns >= START.0.end_ns, 2);
+    (summary.at_ns, summary.run_ended, summary.crashes) = (at_ns, at_ns >= START.0.end_ns, 2);
     summary.failures = BTreeMap::from_iter((rng.u8(..16) == 0).then(|| ("bug".to_owned(), at_ns)));
     summary.coverage = vec![EdgeHit {
-        way: rng.u32(..20),
+        edge: rng.u32(..20),
         times: 1,
     }];
-    summary.sights.values.insert(
+    summary.observed.values.insert(
         format!("{HIGHEST}x"),
         [(0, ObservedValue::Number(rng.i64(0..4)))].into(),
     );
@@ -151,7 +151,7 @@ fn checkpoint_file(search: Option<Search>) -> FuzzResult<Value> {
     let dir = tempfile::tempdir()?;
     let checkpoint = SearchCheckpoint {
         file: "fuzz.kdl".to_owned(),
-        folder: "/nonexistent".into(),
+        working_dir: "/nonexistent".into(),
         texts: BTreeMap::new(),
         scenario: PLAN.name.clone(),
         variant: String::new(),

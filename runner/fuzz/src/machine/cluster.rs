@@ -116,7 +116,9 @@ pub(super) fn apply(world: &mut World, id: u64, step: ClusterStep) -> Result<(),
             (0..2).try_for_each(|node| world.command(WorldCommand::Resume { node }))
         }
         ClusterStep::Input(input) => world.command(WorldCommand::Input { node, input }),
-        ClusterStep::MoveDate(moved_ns) => world.command(WorldCommand::MoveWall { node, moved_ns }),
+        ClusterStep::MoveDate(moved_ns) => {
+            world.command(WorldCommand::SetDateOffset { node, moved_ns })
+        }
         ClusterStep::DelayTimers(by_ns) => world.command(WorldCommand::DelayTimers { node, by_ns }),
         ClusterStep::Drift(ppb) => world.command(WorldCommand::Drift {
             node,

@@ -140,7 +140,7 @@ fn property_test(property: &PropertyResult, report: &RunReport, suite: &str) -> 
         "seed": report.run.seed,
         "planHash": report.run.plan_hash,
         "evaluated": property.counts.evaluated(),
-        "virtualTimeNs": property.moment.as_ref().map(|moment| moment.vtime_ns),
+        "virtualTimeNs": property.at.as_ref().map(|moment| moment.vtime_ns),
     });
     if !property.checked.is_empty() {
         test.extra["checked"] = text::short_line(&property.checked).into();

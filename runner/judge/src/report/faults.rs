@@ -55,8 +55,8 @@ impl FaultSpans {
         let is_action = fault.action_name().is_some();
         match fault.details.stage {
             Some(FaultStage::End) => self.end(at, fault, nodes),
-            Some(FaultStage::LeftOut) if is_action => {}
-            Some(FaultStage::LeftOut) => self.idle(fault).left_out += 1,
+            Some(FaultStage::Skipped) if is_action => {}
+            Some(FaultStage::Skipped) => self.idle(fault).left_out += 1,
             Some(FaultStage::WithoutEffect) => {
                 if !is_action {
                     self.idle(fault).without_effect += 1;
@@ -151,7 +151,7 @@ mod tests {
         faults.record(SECOND, &loss(FaultStage::Begin), vec![0]);
         let nothing = loss(FaultStage::WithoutEffect).with("why", "app is not running");
         faults.record(SECOND, &nothing, vec![0]);
-        faults.record(2 * SECOND, &loss(FaultStage::LeftOut), vec![]);
+        faults.record(2 * SECOND, &loss(FaultStage::Skipped), vec![]);
         assert_eq!(
             faults.spans[0].nothing.as_deref(),
             Some("app is not running")

@@ -138,7 +138,7 @@ fn row(property: &PropertyResult) -> String {
 
 fn finding_section(finding: &Finding) -> String {
     let node = finding
-        .moment
+        .at
         .node
         .as_deref()
         .map(|node| format!(" on {}", escape(node)));
@@ -146,7 +146,7 @@ fn finding_section(finding: &Finding) -> String {
         "#### {}\n\n{} (at {} s{})\n\n{}",
         escape(&finding.property),
         paragraph(&finding.summary),
-        time::seconds_millis(finding.moment.vtime_ns),
+        time::seconds_millis(finding.at.vtime_ns),
         node.unwrap_or_default(),
         fenced("sh", &text::line(&finding.replay_command, 4_000)),
     );
@@ -285,7 +285,7 @@ fn failure_body(property: &PropertyResult, report: &RunReport) -> String {
         Some(finding) => format!(
             "{}\nat {} s of virtual time\n{}",
             text::short_line(&finding.summary),
-            time::seconds_millis(finding.moment.vtime_ns),
+            time::seconds_millis(finding.at.vtime_ns),
             text::line(&finding.replay_command, 2_000)
         ),
         None => text::short_line(&property.reason),

@@ -48,7 +48,7 @@ pub enum JunitInconclusive {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JunitOptions {
     /// The dialect to write.
-    pub flavour: JunitFlavor,
+    pub flavor: JunitFlavor,
     /// How to report inconclusive properties.
     pub undecided: JunitInconclusive,
 }
@@ -71,7 +71,7 @@ pub fn to_string(document: &ReportDocument, options: JunitOptions) -> Result<Str
     }
     xml.set_time(Duration::from_nanos(wall_ns));
     let text = xml.to_string()?;
-    Ok(match options.flavour {
+    Ok(match options.flavor {
         JunitFlavor::Lenient => text,
         JunitFlavor::Strict => without_root_skipped(&text),
     })
@@ -183,7 +183,7 @@ fn case(property: &PropertyResult, report: &RunReport, options: JunitOptions) ->
     // One run checks all properties, so none has its own duration, but some readers require the
     // attribute.
     case.set_time(Duration::ZERO);
-    if options.flavour == JunitFlavor::Lenient
+    if options.flavor == JunitFlavor::Lenient
         && let Some(location) = &property.declared_at
     {
         case.extra
@@ -254,9 +254,7 @@ fn failure_text(
             attribute(&location.to_string())
         ));
     }
-    let point = finding
-        .map(|finding| &finding.moment)
-        .or(property.moment.as_ref());
+    let point = finding.map(|finding| &finding.at).or(property.at.as_ref());
     if let Some(point) = point {
         let node = point
             .node
@@ -327,7 +325,7 @@ fn case_output(property: &PropertyResult, finding: Option<&Finding>, report: &Ru
         format!("[[PROPERTY|verdict={}]]", property.verdict.as_str()),
         format!("[[PROPERTY|evaluated={}]]", property.counts.evaluated()),
     ];
-    if let Some(point) = &property.moment {
+    if let Some(point) = &property.at {
         lines.push(format!("[[PROPERTY|virtual_time_ns={}]]", point.vtime_ns));
     }
     lines.splice(..0, checked_line(property));

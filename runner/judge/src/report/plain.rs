@@ -40,16 +40,16 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         coverage,
         virtual_time_ns,
         instructions,
-        news_per_mille,
+        novelty_per_mille,
         goals,
         call_sites,
         // The statistics above have it.
         exhaustive: _,
         networks,
-        arms,
+        strategies,
         rounds,
         // Only report.html draws the search tree.
-        moments: _,
+        first_snapshots: _,
         violations: _,
         ended,
     } = exploration;
@@ -62,7 +62,10 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         ("edges covered", time::thousands(*coverage)),
         ("virtual time", time::human_duration(*virtual_time_ns)),
         ("instructions", time::thousands(*instructions)),
-        ("new states", format!("{news_per_mille} per 1,000 branches")),
+        (
+            "new states",
+            format!("{novelty_per_mille} per 1,000 branches"),
+        ),
         ("stop reason", ended.clone()),
     ];
     let _ = writeln!(out, "\nSearch statistics for {name}\n");
@@ -87,7 +90,7 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         "\n  {:<12} {:>10} {:>18} {:>8} {:>8}",
         "strategy", "branches", "instructions", "new", "failed"
     );
-    for (arm, summary) in arms {
+    for (arm, summary) in strategies {
         let StrategySummary {
             branches,
             instructions,

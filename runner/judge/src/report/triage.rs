@@ -239,13 +239,11 @@ impl<'a> TriageReport<'a> {
     }
 
     fn observed(&self) -> String {
-        let Finding {
-            moment, summary, ..
-        } = self.finding;
-        let node = moment.node.as_deref().map(|node| format!(" on {node}"));
+        let Finding { at, summary, .. } = self.finding;
+        let node = at.node.as_deref().map(|node| format!(" on {node}"));
         let mut out = format!(
             "## Observed\n\nAt {} s{}: **{}**\n\n",
-            time::seconds_micros(moment.vtime_ns),
+            time::seconds_micros(at.vtime_ns),
             escape(&text::line(&node.unwrap_or_default(), 80)),
             with_code(summary),
         );

@@ -115,7 +115,8 @@ pub struct SearchGoal {
     /// The name of the value.
     pub value: String,
     /// Whether to maximize or minimize it.
-    pub way: GoalDirection,
+    #[serde(rename = "way")]
+    pub direction: GoalDirection,
 }
 
 /// Whether a search maximizes or minimizes a value.

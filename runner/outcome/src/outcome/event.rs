@@ -320,7 +320,8 @@ pub struct FaultRecord {
     /// The component that logged the fault.
     pub source: FaultSource,
     /// The virtual time of the record.
-    pub moment: FaultTimestamp,
+    #[serde(rename = "moment")]
+    pub timestamp: FaultTimestamp,
     /// The fault's kind, targets and parameters.
     pub fault: InjectedFault,
 }
@@ -333,7 +334,7 @@ impl FaultRecord {
         };
         Self {
             source,
-            moment: FaultTimestamp {
+            timestamp: FaultTimestamp {
                 vtime_ticks: vtime_ticks(vtime_ns),
             },
             fault,
@@ -407,7 +408,7 @@ pub enum FaultStage {
     End,
     /// The fault was skipped, because the fault budget ruled it out or no target was available.
     #[serde(rename = "left out")]
-    LeftOut,
+    Skipped,
     /// A node did not apply the fault.
     #[serde(rename = "without effect")]
     WithoutEffect,
@@ -465,7 +466,7 @@ impl InjectedFault {
                 let lasted = self.details.named.get("lasted_ns");
                 (" after ", lasted.and_then(Value::as_u64))
             }
-            Some(FaultStage::LeftOut) => {
+            Some(FaultStage::Skipped) => {
                 line.push_str(" was skipped");
                 ("", None)
             }
@@ -523,13 +524,13 @@ mod tests {
     #[test]
     fn stage_is_serialized_in_details_and_unknown_stages_are_rejected() {
         let fault = InjectedFault::new("kill", "node", &["n1"]).with("source", "at 1");
-        let json = serde_json::to_value(fault.clone().at_stage(FaultStage::LeftOut));
+        let json = serde_json::to_value(fault.clone().at_stage(FaultStage::Skipped));
         let json = json.expect("a fault serializes");
         let details = serde_json::json!({ "source": "at 1", "stage": "left out" });
         assert_eq!(json["details"], details);
         let read: InjectedFault =
             serde_json::from_value(json.clone()).expect("a fault deserializes");
-        assert_eq!(read, fault.clone().at_stage(FaultStage::LeftOut));
+        assert_eq!(read, fault.clone().at_stage(FaultStage::Skipped));
         let json = serde_json::to_value(&fault).expect("a fault serializes");
         assert_eq!(json["details"].get("stage"), None);
         let mut unknown = json;

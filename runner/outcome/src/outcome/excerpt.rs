@@ -25,7 +25,7 @@ pub fn is_boot_noise(line: &str) -> bool {
 pub fn may_explain_failure(event: &RunEvent) -> bool {
     match &event.kind {
         RunEventKind::Console { line } => !is_boot_noise(line),
-        RunEventKind::Fault(record) => record.fault.details.stage != Some(FaultStage::LeftOut),
+        RunEventKind::Fault(record) => record.fault.details.stage != Some(FaultStage::Skipped),
         // The properties say in words what this status means.
         RunEventKind::Guest { name, .. } => name != WORKLOAD_EVENT,
         _ => event.is_notable(),
@@ -190,7 +190,7 @@ mod tests {
             end("pause"),
             start("partition", "n1"),
             end("partition"),
-            start("kill", "n1").at_stage(FaultStage::LeftOut),
+            start("kill", "n1").at_stage(FaultStage::Skipped),
             start("signal", "n1"),
             start("signal", "n1")
                 .at_stage(FaultStage::WithoutEffect)

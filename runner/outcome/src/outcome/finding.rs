@@ -22,7 +22,8 @@ pub struct Finding {
     /// A self-contained one-line description of the failure.
     pub summary: String,
     /// The virtual time and node of the failure.
-    pub moment: TimelinePoint,
+    #[serde(rename = "moment")]
+    pub at: TimelinePoint,
     /// The seed of the failing run, as a decimal 64-bit number.
     pub seed: String,
     /// The observations that show the violation.

@@ -14,7 +14,8 @@ pub struct HistoryExcerpt {
     /// True if the operations have no valid order from any initial value. If false, the
     /// counterexample relies on the object starting empty, or on no other operation having written
     /// the observed value.
-    pub whatever_before: bool,
+    #[serde(rename = "whatever_before")]
+    pub any_initial_value: bool,
     /// Whether removing any one operation (for a queue, any one value) makes the rest linearizable.
     pub minimal: bool,
 }

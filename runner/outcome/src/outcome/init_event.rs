@@ -18,7 +18,7 @@ pub enum InitEvent {
     /// A program has started.
     ProcessStarted,
     /// A step of the node's set-up has failed.
-    Trouble,
+    SetupError,
 }
 
 impl InitEvent {
@@ -32,7 +32,7 @@ impl InitEvent {
             Self::ProcessEnded => "process ended",
             Self::ProcessNotStarted => "process not started",
             Self::ProcessStarted => "process started",
-            Self::Trouble => "trouble",
+            Self::SetupError => "trouble",
         }
     }
 }

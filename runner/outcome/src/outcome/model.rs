@@ -418,7 +418,8 @@ pub struct PropertyResult {
     /// The assertion's location in the guest's source.
     pub guest_location: Option<FileLocation>,
     /// The time and node of the first violation, or of the observation that satisfied the property.
-    pub moment: Option<TimelinePoint>,
+    #[serde(rename = "moment")]
+    pub at: Option<TimelinePoint>,
     /// The observations that support the verdict.
     pub evidence: Vec<Evidence>,
     /// The number of true and false evaluations.
@@ -444,7 +445,7 @@ impl PropertyResult {
             reason: String::new(),
             declared_at: None,
             guest_location: None,
-            moment: None,
+            at: None,
             evidence: Vec::new(),
             counts: EvaluationCounts::default(),
             checked: String::new(),

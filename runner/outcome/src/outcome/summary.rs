@@ -94,7 +94,8 @@ pub struct ExplorationSummary {
     /// The total instructions of all branches.
     pub instructions: u64,
     /// The estimated probability that one more branch reaches a new state, in thousandths.
-    pub news_per_mille: u64,
+    #[serde(rename = "news_per_mille")]
+    pub novelty_per_mille: u64,
     /// The published values that the search tried to maximize or minimize.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<GoalSummary>,
@@ -108,13 +109,14 @@ pub struct ExplorationSummary {
     #[serde(default)]
     pub networks: Vec<NetworkSummary>,
     /// Results per mutation strategy.
-    pub arms: BTreeMap<String, StrategySummary>,
+    #[serde(rename = "arms")]
+    pub strategies: BTreeMap<String, StrategySummary>,
     /// Results per round, in order.
     pub rounds: Vec<RoundSummary>,
     /// The first snapshots of the search tree, in order of creation. The first is the root, taken
     /// when all nodes were ready.
-    #[serde(default)]
-    pub moments: Vec<SnapshotSummary>,
+    #[serde(rename = "moments", default)]
+    pub first_snapshots: Vec<SnapshotSummary>,
     /// The first violation of each failed property.
     #[serde(default)]
     pub violations: Vec<ViolationSummary>,

@@ -250,7 +250,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         self.runner
             .keep_rests(is_first_search && self.spec.plan.is_tested_stack());
         let (mut result, end) = self.run_segment(&start, &request.segment, observer)?;
-        if request.cache_end && !result.summary.over {
+        if request.cache_end && !result.summary.run_ended {
             let end_id = id.child(&request.segment);
             lock(self.cache).insert(end_id, ids.len() + 1, Arc::new(end));
         } else {

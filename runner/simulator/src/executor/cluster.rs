@@ -45,7 +45,7 @@ impl<'a> ClusterSpec<'a> {
             captures: None,
             boots: self.boots,
             jumps: None,
-            leg: self.ready.map_or(RunRange::Whole, RunRange::Ready),
+            range: self.ready.map_or(RunRange::Whole, RunRange::Ready),
         }
     }
 
@@ -121,7 +121,7 @@ impl<'a> ClusterSpec<'a> {
         HostResources {
             engine_options: self.engine_options,
             captures: None,
-            crew: ThreadPool::default(),
+            pool: ThreadPool::default(),
             boots: self.boots.clone(),
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn run(
         Err(end) => {
             let (here, mut outcome) = runner.failed_start(end)?;
             if !outcome.verdicts.iter().any(|result| result.is_violated()) {
-                outcome.unjudged = Some("the cluster did not become ready".to_owned());
+                outcome.unchecked_reason = Some("the cluster did not become ready".to_owned());
             }
             (here, outcome)
         }

@@ -42,7 +42,7 @@ pub struct BranchResult {
     pub summary: BranchSummary,
     /// The tape in effect at the end, which differs from the requested one after a fork of the plan.
     pub tape: Tape,
-    /// Whether the checkers saw everything that happened: see [`BranchOutcome::unjudged`].
+    /// Whether the checkers saw everything that happened: see [`BranchOutcome::unchecked_reason`].
     pub fully_checked: bool,
     /// The properties whose verdict is inconclusive at the end of the branch.
     pub inconclusive: BTreeSet<String>,
@@ -77,7 +77,8 @@ pub struct BranchSummary {
     /// When the branch ended, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// Whether the run has ended, so that no branch can continue from here.
-    pub over: bool,
+    #[serde(rename = "over")]
+    pub run_ended: bool,
     /// Whether the run ended because it reached its full duration.
     pub complete: bool,
     /// Which `sometimes` and `reachable` properties have been satisfied.
@@ -86,13 +87,15 @@ pub struct BranchSummary {
     pub assertions: AssertionCounts,
     /// The properties that are certainly violated, each with the time of its violation.
     pub failures: BTreeMap<String, u64>,
-    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unjudged`], or a check
+    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unchecked_reason`], or a check
     /// of a history or of recovery that could not be decided.
-    pub unjudged: Option<String>,
+    #[serde(rename = "unjudged")]
+    pub unchecked_reason: Option<String>,
     /// The properties that are inconclusive although the run is complete.
     pub undecided: Vec<String>,
     /// The guests' observable state at the end.
-    pub sights: ObservedState,
+    #[serde(rename = "sights")]
+    pub observed: ObservedState,
     /// The edges hit during the branch, if coverage is enabled.
     pub coverage: Vec<EdgeHit>,
     /// The decisions drawn during the branch.
@@ -145,12 +148,12 @@ impl BranchResult {
     ) -> Result<(Self, BranchSnapshot<'a>), ExecutorError> {
         let BranchOutcome {
             end,
-            moment: snapshot,
+            snapshot,
             verdicts,
-            unjudged,
+            unchecked_reason,
             drawn,
             crashes,
-            sights,
+            observed,
             coverage,
             traffic,
             faults,
@@ -185,7 +188,7 @@ impl BranchResult {
             start_hash: start.state_hash(),
             state_hash: snapshot.state_hash(),
             tape: snapshot.tape().clone(),
-            fully_checked: unjudged.is_none(),
+            fully_checked: unchecked_reason.is_none(),
             inconclusive: inconclusive.map(|one| one.name.clone()).collect(),
             decisions: Vec::new(),
             sites: Vec::new(),
@@ -199,14 +202,14 @@ impl BranchResult {
                 .collect(),
             summary: BranchSummary {
                 at_ns,
-                over: end.is_some(),
+                run_ended: end.is_some(),
                 complete,
                 tally,
                 assertions: AssertionCounts::from_results(&verdicts),
                 failures: failures(&verdicts, at_ns),
-                unjudged: unjudged.or(undecidable),
+                unchecked_reason: unchecked_reason.or(undecidable),
                 undecided: undecided.map(|one| one.name.clone()).collect(),
-                sights,
+                observed,
                 coverage,
                 drawn,
                 crashes,
@@ -241,10 +244,7 @@ impl BranchResult {
 fn failures(results: &[CheckResult], end_ns: u64) -> BTreeMap<String, u64> {
     let violated = results.iter().filter(|result| result.is_violated());
     let with_time = violated.map(|result| {
-        let at_ns = result
-            .moment
-            .as_ref()
-            .map_or(end_ns, |point| point.vtime_ns);
+        let at_ns = result.at.as_ref().map_or(end_ns, |point| point.vtime_ns);
         (result.name.clone(), at_ns)
     });
     with_time.collect()

@@ -35,7 +35,7 @@ pub struct RunTask<'a> {
     /// selects the random stream that picks the times. Does not affect the outcome.
     pub jumps: Option<u64>,
     /// The part of the run to execute.
-    pub leg: RunRange<'a>,
+    pub range: RunRange<'a>,
 }
 
 /// Where a run starts and ends.
@@ -129,7 +129,7 @@ pub(super) fn run_task(
     let resources = || HostResources {
         engine_options: task.engine_options,
         captures: task.captures,
-        crew: pool.clone(),
+        pool: pool.clone(),
         boots: task.boots.clone(),
     };
     let plan = task.plan;
@@ -137,7 +137,7 @@ pub(super) fn run_task(
     let mut observer = CrashContextObserver(observer, running);
     let setup = |world| RunSetup { plan, tape, world };
     let power_on = || cluster::world(plan, images, tape, resources()).map(setup);
-    let outcome = match (task.leg, task.jumps) {
+    let outcome = match (task.range, task.jumps) {
         (RunRange::Whole, None) => run(power_on()?, &mut observer),
         (RunRange::Whole, Some(number)) => {
             let fork = |from: &WorldSnapshot| cluster::fork(plan, images, tape, resources(), from);

@@ -47,7 +47,7 @@ pub struct TrialBatchResult {
     pub instructions: u64,
     /// Whether one of those trials could not be run, was [not fully checked](BranchResult::fully_checked), or
     /// left the property inconclusive.
-    pub in_doubt: bool,
+    pub inconclusive: bool,
 }
 
 impl TrialBatchResult {
@@ -86,11 +86,11 @@ impl TrialBatchResult {
         let mut batch = Self {
             found: None,
             instructions: 0,
-            in_doubt: false,
+            inconclusive: false,
         };
         for (index, trial) in trials.iter().enumerate() {
             if trial.is_none() {
-                batch.in_doubt = true;
+                batch.inconclusive = true;
                 continue;
             }
             let result = or_no_worker(responses.next().flatten())?;
@@ -98,7 +98,7 @@ impl TrialBatchResult {
             batch.instructions = batch
                 .instructions
                 .saturating_add(result.summary.instructions);
-            batch.in_doubt |= violates.is_none() || result.inconclusive.contains(property);
+            batch.inconclusive |= violates.is_none() || result.inconclusive.contains(property);
             if violates == Some(true) {
                 batch.found = Some(index);
                 break;

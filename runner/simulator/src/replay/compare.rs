@@ -62,10 +62,7 @@ fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDiv
 /// the outcomes of all its runs.
 pub fn keep_reported_links(outcome: &mut RunOutcome) {
     let chain = std::mem::take(&mut outcome.chain);
-    let moments = outcome
-        .judgements
-        .iter()
-        .filter_map(|one| one.moment.as_ref());
+    let moments = outcome.results.iter().filter_map(|one| one.at.as_ref());
     let times = moments
         .map(|moment| moment.vtime_ns)
         .chain([0, outcome.end_ns]);
@@ -147,7 +144,7 @@ pub fn difference(first: &RunOutcome, second: &RunOutcome) -> Option<String> {
             "the instruction counts",
             first.instructions != second.instructions,
         ),
-        ("the verdicts", first.judgements != second.judgements),
+        ("the verdicts", first.results != second.results),
         ("the counters", first.counters != second.counters),
     ];
     let differing: Vec<&str> = parts

@@ -74,15 +74,15 @@ pub struct BranchOutcome<'a> {
     pub end: Option<RunEndReason>,
     /// The snapshot at the end of the branch. If the host ran out of memory, the snapshot at its
     /// start.
-    pub moment: BranchSnapshot<'a>,
+    pub snapshot: BranchSnapshot<'a>,
     /// The results of all properties at the end of the branch.
     pub verdicts: Vec<CheckResult>,
     /// The error that a plain run would report if the results do not cover everything that
     /// happened: a guest hit a limit of the engine or exceeded its message rate, or a fault was not
     /// healed.
-    pub unjudged: Option<String>,
+    pub unchecked_reason: Option<String>,
     /// The guests' observable state at the end of the branch.
-    pub sights: ObservedState,
+    pub observed: ObservedState,
     /// The edges hit during the branch, if coverage is enabled: see
     /// [`World::take_coverage`](chaosrun_vmm::world::World::take_coverage).
     pub coverage: Vec<EdgeHit>,
@@ -106,7 +106,7 @@ impl BranchOutcome<'_> {
     #[must_use]
     pub fn violates(&self, property: &str) -> Option<bool> {
         let violated = CheckResult::violated(&self.verdicts, property).is_some();
-        (violated || self.unjudged.is_none()).then_some(violated)
+        (violated || self.unchecked_reason.is_none()).then_some(violated)
     }
 }
 
@@ -170,7 +170,7 @@ impl<'a> BranchRunner<'a> {
         let batches = self.simulation.event_batches.take().unwrap_or_default();
         let bytes: usize = batches.iter().map(EventBatch::approximate_bytes).sum();
         if bytes > MAX_BATCH_BYTES {
-            return Err(RunError::TooMuch);
+            return Err(RunError::OutputTooLarge);
         }
         Ok(started.map(|snapshot| ReadySnapshot {
             batches,
@@ -188,7 +188,7 @@ impl<'a> BranchRunner<'a> {
         let simulation = &mut self.simulation;
         simulation.replay_batches(start.batches.iter().cloned())?;
         if !simulation.controller.check_ready() {
-            return Err(RunError::OtherCourse);
+            return Err(RunError::OtherPlan);
         }
         simulation.next_hash = start.next_hash;
         simulation.world.branch(&start.world, &simulation.tape)?;
@@ -369,7 +369,7 @@ impl<'a> BranchRunner<'a> {
             }
         }
         note_faultless(simulation);
-        self.faultless_edges = faultless.iter().map(|hit| hit.way).collect();
+        self.faultless_edges = faultless.iter().map(|hit| hit.edge).collect();
         simulation.world.observe_calls(false);
         (0..self.exhaustive_probes.len()).for_each(|node| simulation.world.set_probe(node, None));
         self.peaks = simulation.controller.peaks.take().unwrap_or_default();
@@ -494,20 +494,20 @@ impl<'a> BranchRunner<'a> {
             .into_iter()
             .zip(&baseline.traffic);
         Ok(BranchOutcome {
-            unjudged: incomplete_reason(self.plan, controller, &counters)
+            unchecked_reason: incomplete_reason(self.plan, controller, &counters)
                 .or_else(|| evidence::incomplete_reason(&verdicts)),
             drawn: drawn.collect(),
             crashes: controller
                 .injector()
                 .available_crashes(controller.since_ready()),
             verdicts,
-            sights: controller.observed_state().clone(),
+            observed: controller.observed_state().clone(),
             coverage: world.take_coverage(),
             traffic: traffic.map(|(now, before)| now.since(before)).collect(),
             faults: controller.fault_count(),
             instructions: world.executed() - baseline.executed,
             steps: world.pct_steps(),
-            moment: match &end {
+            snapshot: match &end {
                 // Taking a snapshot would copy every page written since the last one.
                 Some(RunEndReason::Stopped(reason)) if is_shortage(reason) => from.clone(),
                 _ => self.snapshot()?,
@@ -570,7 +570,7 @@ fn stream_positions(world: &mut World, controller: &RunController<'_>) -> BTreeM
     all.map(|state| (state.name, state.next)).collect()
 }
 
-/// Computes [`BranchOutcome::unjudged`].
+/// Computes [`BranchOutcome::unchecked_reason`].
 fn incomplete_reason(
     plan: &Plan,
     controller: &RunController<'_>,

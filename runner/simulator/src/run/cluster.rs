@@ -48,7 +48,7 @@ pub enum ClusterError {
     },
     /// The snapshot cannot be decoded, or belongs to another world.
     #[error("cannot restore the snapshot: {0}")]
-    Kept(#[from] SnapshotReadError),
+    Snapshot(#[from] SnapshotReadError),
     /// The plan is inconsistent, for example because it refers to an unknown network.
     #[error("invalid plan: {0}")]
     Plan(String),
@@ -62,7 +62,7 @@ pub struct HostResources<'a> {
     /// The directory for packet captures, or `None` to capture nothing.
     pub captures: Option<&'a Path>,
     /// The thread pool that may run nodes in parallel.
-    pub crew: ThreadPool,
+    pub pool: ThreadPool,
     /// The cache of boot snapshots.
     pub boots: BootCache,
 }
@@ -77,7 +77,7 @@ pub fn world(
     tape: &Tape,
     resources: HostResources<'_>,
 ) -> Result<World, ClusterError> {
-    let crew = resources.crew.clone();
+    let crew = resources.pool.clone();
     let config = config(plan, images, tape, resources, &PartialCaptures::new())?;
     let off = Vec::from_iter((0..plan.nodes.len()).filter(|index| plan.nodes[*index].runs_suite));
     Ok(World::with_nodes_off(config, &crew, &off)?)
@@ -95,7 +95,7 @@ pub fn fork(
     from: &WorldSnapshot,
 ) -> Result<World, ClusterError> {
     let captures = None;
-    let crew = resources.crew.clone();
+    let crew = resources.pool.clone();
     let resources = HostResources {
         captures,
         ..resources
@@ -120,7 +120,7 @@ pub(crate) fn resume(
 ) -> Result<(World, StoredRun), ClusterError> {
     let mut packed = zstd::Decoder::new(stored).map_err(SnapshotReadError::Read)?;
     let log = EventLog::read(&mut packed)?;
-    let crew = resources.crew.clone();
+    let crew = resources.pool.clone();
     let config = config(plan, images, tape, resources, &log.traffic)?;
     let checkpoint = WorldSnapshot::read(&mut packed, &config)?;
     log.validate(plan, checkpoint.time())
@@ -144,7 +144,7 @@ pub(crate) fn fork_stored(
     resources: HostResources<'_>,
     run: &StoredRun,
 ) -> Result<World, ClusterError> {
-    let crew = resources.crew.clone();
+    let crew = resources.pool.clone();
     let mut world = World::fork(
         config(plan, images, tape, resources, &run.log.traffic)?,
         &run.world,
@@ -165,7 +165,7 @@ fn config(
     let HostResources {
         engine_options,
         captures,
-        crew: _,
+        pool: _,
         boots,
     } = resources;
     let model = super::model(plan).map_err(|error| ClusterError::Plan(error.to_string()))?;
@@ -344,7 +344,7 @@ fn network_config(
             Some(dir) if network.pcap => Some(capture(dir)?),
             _ => None,
         },
-        capture_goes_on: before.is_some(),
+        append_capture: before.is_some(),
         ..NetworkConfig::new(&network.name)
     })
 }

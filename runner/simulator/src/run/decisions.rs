@@ -13,7 +13,8 @@ pub enum DecisionKind {
     /// Whether a network frame is delivered.
     Frame(InFlightInfo),
     /// The length of a vCPU's time slice.
-    Turn,
+    #[serde(rename = "Turn")]
+    TimeSlice,
     /// A random number that a program requested through the SDK.
     Number,
 }
@@ -22,7 +23,8 @@ pub enum DecisionKind {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RandomDecision {
     /// The subject of the decision.
-    pub what: DecisionKind,
+    #[serde(rename = "what")]
+    pub kind: DecisionKind,
     /// The end of the window in which the decision was made, in nanoseconds of virtual time since
     /// power-on.
     pub at_ns: u64,
@@ -37,9 +39,9 @@ impl RandomDecision {
     /// long as possible, or replaces the random number with `other`.
     #[must_use]
     pub const fn alternative(&self, other: u64) -> u64 {
-        match self.what {
+        match self.kind {
             DecisionKind::Frame(_) => 1,
-            DecisionKind::Turn => u64::MAX,
+            DecisionKind::TimeSlice => u64::MAX,
             DecisionKind::Number => other,
         }
     }
@@ -83,7 +85,7 @@ impl DecisionTracker {
             let number = frame.number;
             if self.frames.insert((Arc::clone(&stream), number)) {
                 self.all.push(RandomDecision {
-                    what: DecisionKind::Frame(frame),
+                    kind: DecisionKind::Frame(frame),
                     at_ns,
                     stream,
                     number,
@@ -94,11 +96,11 @@ impl DecisionTracker {
             let stream: Arc<str> = state.name.into();
             let what = match stream.split('/').nth(1) {
                 Some("sdk") => DecisionKind::Number,
-                _ => DecisionKind::Turn,
+                _ => DecisionKind::TimeSlice,
             };
             let first = self.streams.insert(Arc::clone(&stream), state.next);
             let decided = (first.unwrap_or(0)..state.next).map(|number| RandomDecision {
-                what: what.clone(),
+                kind: what.clone(),
                 at_ns,
                 stream: Arc::clone(&stream),
                 number,

@@ -85,13 +85,15 @@ pub struct RunOutcome {
     /// The chain of state hashes. The last one was taken at the end of the run.
     pub chain: Vec<StateHash>,
     /// The result of each property.
-    pub judgements: Vec<CheckResult>,
+    #[serde(rename = "judgements")]
+    pub results: Vec<CheckResult>,
     /// The event log.
     pub events: Vec<RunEvent>,
     /// The number of events dropped from the log, by node name.
     pub events_dropped: BTreeMap<String, u64>,
     /// The number of SDK messages that the rate limit dropped, per node.
-    pub unheard: Vec<u64>,
+    #[serde(rename = "unheard")]
+    pub dropped_messages: Vec<u64>,
     /// The networks whose packet capture reached its size limit.
     pub captures_cut: Vec<String>,
     /// The bytes that each console printed, including those not saved.
@@ -115,7 +117,8 @@ pub struct RunOutcome {
     /// Notes for the report that do not affect the verdicts.
     pub notes: Vec<String>,
     /// Errors on the host that did not stop the run.
-    pub trouble: Vec<String>,
+    #[serde(rename = "trouble")]
+    pub host_errors: Vec<String>,
     /// A message for each fault that could not be undone.
     pub unhealed: Vec<String>,
     /// Statistics of the nodes, networks and disks.
@@ -130,17 +133,17 @@ impl RunOutcome {
         if let RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) = &self.end {
             return Some(why.clone());
         }
-        let floods = flood_errors(plan, &self.unheard, &self.counters).into_iter();
+        let floods = flood_errors(plan, &self.dropped_messages, &self.counters).into_iter();
         let mut all = floods.map(|error| error.message);
         let first = all.next().or_else(|| self.unhealed.first().cloned());
-        first.or_else(|| incomplete_reason(&self.judgements))
+        first.or_else(|| incomplete_reason(&self.results))
     }
 
     /// Whether the run violated `property`. Returns `None` if it did not, but ended early or was
     /// not fully checked.
     #[must_use]
     pub fn violates(&self, plan: &Plan, property: &str) -> Option<bool> {
-        let is_violated = CheckResult::violated(&self.judgements, property).is_some();
+        let is_violated = CheckResult::violated(&self.results, property).is_some();
         let is_whole =
             self.end == RunEndReason::Complete && self.inconclusive_reason(plan).is_none();
         (is_violated || is_whole).then_some(is_violated)
@@ -150,7 +153,7 @@ impl RunOutcome {
     pub fn validate(&self, plan: &Plan) -> io::Result<()> {
         let count = plan.nodes.len();
         let lengths = [
-            self.unheard.len(),
+            self.dropped_messages.len(),
             self.console_bytes.len(),
             self.console_lines.len(),
             self.consoles.len(),

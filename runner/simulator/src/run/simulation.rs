@@ -92,10 +92,10 @@ pub enum RunError {
     Traffic(std::io::Error),
     /// The guests' output exceeds the limit of a snapshot's event log.
     #[error("the guests produced too much output to store in a snapshot")]
-    TooMuch,
+    OutputTooLarge,
     /// A run of this plan would not have reached the snapshot that it was to resume from.
     #[error("the snapshot was taken from a run of a different plan")]
-    OtherCourse,
+    OtherPlan,
     /// No worker thread could be started.
     #[error("cannot start a worker thread")]
     NoThread,

@@ -160,14 +160,14 @@ impl FindingMinimizer<'_> {
         let (_, outcome) = self
             .campaign
             .waiting_for("repeating the failure to list its faults", rerun)?;
-        let violation = CheckResult::violated(&outcome.judgements, &self.finding.property)?;
+        let violation = CheckResult::violated(&outcome.results, &self.finding.property)?;
         let later = violation
             .other_symptoms()
             .find(|it| *it == self.finding.signature.symptom);
         self.symptom
             .get_or_init(|| later.map_or_else(|| violation.symptom(), str::to_owned));
         let ready_ns = outcome.ready_ns?;
-        let at_ns = match &violation.moment {
+        let at_ns = match &violation.at {
             Some(point) if later.is_none() => point.vtime_ns,
             _ => outcome.end_ns,
         };
@@ -287,7 +287,7 @@ impl FindingMinimizer<'_> {
         let last = candidate.faults.as_ref().and_then(|faults| faults.last());
         // A trigger may fire later than expected.
         let last_ns = last.map_or(0, |fault| {
-            fault.at_ns + fault.cue.as_ref().map_or(0, |_| fault.at_ns / 2)
+            fault.at_ns + fault.trigger.as_ref().map_or(0, |_| fault.at_ns / 2)
         });
         Some(TrialRequest {
             tape: chaosrun_simulator::run::tape(&plan, candidate.seed),
@@ -342,7 +342,7 @@ impl FindingMinimizer<'_> {
                     fails == Some(true)
                 });
                 Ok((
-                    found.map_or(BatchOutcome::None, BatchOutcome::Shows),
+                    found.map_or(BatchOutcome::None, BatchOutcome::Reproduces),
                     in_doubt,
                 ))
             });
@@ -353,7 +353,7 @@ impl FindingMinimizer<'_> {
     fn fails(&self, candidate: &Reproducer) -> Option<bool> {
         let property = &self.finding.property;
         let (plan, outcome) = self.run_from_power_on(candidate)?;
-        let mut results = outcome.judgements.iter();
+        let mut results = outcome.results.iter();
         let is_inconclusive =
             results.any(|one| one.name == *property && one.verdict == Verdict::Inconclusive);
         let has_symptom = |result: &CheckResult| {
@@ -361,7 +361,7 @@ impl FindingMinimizer<'_> {
             Some(&*result.symptom()) == wanted
                 || result.other_symptoms().any(|it| Some(it) == wanted)
         };
-        let is_same = CheckResult::violated(&outcome.judgements, property).is_none_or(has_symptom);
+        let is_same = CheckResult::violated(&outcome.results, property).is_none_or(has_symptom);
         if is_inconclusive || !is_same {
             return None;
         }
@@ -493,8 +493,10 @@ impl<'a> BudgetedTester<'a> {
         self.runs += batch.len();
         self.show_progress(result.found.map(|index| &batch[index]));
         Ok((
-            result.found.map_or(BatchOutcome::None, BatchOutcome::Shows),
-            result.in_doubt,
+            result
+                .found
+                .map_or(BatchOutcome::None, BatchOutcome::Reproduces),
+            result.inconclusive,
         ))
     }
 }

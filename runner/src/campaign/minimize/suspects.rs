@@ -95,7 +95,7 @@ fn passes_without_faults(
     };
     let run = || {
         sweep.run_aside(sweep.images, &[(&compiled.plan, without.seed)], |outcome| {
-            !outcome.judgements.iter().any(CheckResult::is_violated)
+            !outcome.results.iter().any(CheckResult::is_violated)
         })
     };
     sweep

@@ -114,7 +114,7 @@ impl OutputDir {
     /// Writes each history that a property checked.
     fn write_histories(&self, outcome: &RunOutcome, written: &mut WrittenFiles) {
         let mut names = BTreeSet::new();
-        let histories = outcome.judgements.iter().flat_map(|result| &result.history);
+        let histories = outcome.results.iter().flat_map(|result| &result.history);
         for history in histories.filter(|history| names.insert(&history.name)) {
             let label = (format!("history {}", history.name), "application/json");
             self.attach(written, &history_name(&history.name), label, |path| {

@@ -51,7 +51,7 @@ pub struct ExecutorSetup {
 #[serde(remote = "EngineOptions")]
 struct EngineOptionsDef {
     allow_nondeterminism: bool,
-    patience_ms: u64,
+    watchdog_ms: u64,
     compile_after: u8,
     #[serde(with = "CoverageScopeDef")]
     coverage: CoverageScope,
@@ -61,7 +61,7 @@ struct EngineOptionsDef {
 #[serde(remote = "CoverageScope")]
 enum CoverageScopeDef {
     Nothing,
-    Told,
+    Reported,
     Chosen,
     Programs,
     Kernel,
@@ -207,7 +207,7 @@ impl PortableRequest for RunRequest {
     fn host_problem(outcome: &RunOutcome) -> Option<&str> {
         match &outcome.end {
             RunEndReason::Stopped(reason) => Some(reason),
-            _ => outcome.trouble.first().map(String::as_str),
+            _ => outcome.host_errors.first().map(String::as_str),
         }
     }
 

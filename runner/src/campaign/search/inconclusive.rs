@@ -21,7 +21,7 @@ pub(super) fn add_to_report(
     sweep: &Sweep<'_>,
     report: &mut RunReport,
 ) -> Result<(), OutputError> {
-    let inconclusive = &search.gaps;
+    let inconclusive = &search.inconclusive;
     for (property, count) in &inconclusive.undecided {
         let complete = counted(inconclusive.ends, "complete timeline", "complete timelines");
         report.notes.push(format!(
@@ -37,7 +37,7 @@ pub(super) fn add_to_report(
     let branches = counted(search.branches, "branch", "branches");
     let message = format!(
         "{} of {branches} could not be fully checked; in the first, {reason}",
-        inconclusive.unjudged
+        inconclusive.unchecked
     );
     if report.totals.failed > 0 {
         report.notes.push(message);

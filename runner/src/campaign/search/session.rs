@@ -181,7 +181,7 @@ impl<'a> SearchSession<'a> {
     ) -> Result<Result<BranchExecutor<'p>, RunEndReason>, ExecutorError> {
         let scope = match coverage {
             CoverageSource::None => CoverageScope::Nothing,
-            CoverageSource::Sancov | CoverageSource::Kcov => CoverageScope::Told,
+            CoverageSource::Sancov | CoverageSource::Kcov => CoverageScope::Reported,
             CoverageSource::Cpu if spec.plan.guests.values().any(|guest| guest.covered) => {
                 CoverageScope::Chosen
             }
@@ -194,7 +194,7 @@ impl<'a> SearchSession<'a> {
                 ..spec.engine_options
             },
             // A cached ready cluster does not say whether its guests reported coverage during startup.
-            ready: if scope == CoverageScope::Told {
+            ready: if scope == CoverageScope::Reported {
                 None
             } else {
                 spec.ready
@@ -353,7 +353,7 @@ fn settings(
     SearchSettings {
         branches: explore.branches,
         depth: explore.depth,
-        stretch_ns: explore.checkpoint_every_ns,
+        min_branch_ns: explore.checkpoint_every_ns,
         grid_ns: plan.run.hash_every_ns.max(1),
         end_ns: root.end_ns,
         quiet_ns: match plan.faults.schedule.is_empty() && plan.faults.random.is_empty() {
@@ -361,7 +361,7 @@ fn settings(
             false => root.ready_ns.saturating_add(plan.faults.quiet_from_ns),
         },
         seed: search_seed(plan, explore, run_seed),
-        arms: strategies,
+        strategies,
         goals: explore.goals.clone(),
     }
 }

@@ -127,8 +127,8 @@ impl BugReport<'_> {
 
 /// The backtrace of the program that reported the failure or crashed, if there is one.
 fn backtrace(session: &mut DebugSession<'_>, finding: &Finding) -> Option<Vec<StackFrame>> {
-    let node = finding.moment.node.as_deref()?;
-    session.seek_to(finding.moment.vtime_ns).ok()?;
+    let node = finding.at.node.as_deref()?;
+    session.seek_to(finding.at.vtime_ns).ok()?;
     if !session.seek_failing_call(node).ok()? {
         return None;
     }

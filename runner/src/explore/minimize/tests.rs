@@ -54,7 +54,7 @@ fn minimized_with(
         Ok(batch
             .iter()
             .position(&reproduces)
-            .map_or(BatchOutcome::None, BatchOutcome::Shows))
+            .map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     };
     let Ok(found) = minimize(reproducer(faults(count)), may_move, &mut first);
     found
@@ -138,7 +138,7 @@ fn unneeded_redraws_targets_and_duration_are_removed() {
         Ok(batch
             .iter()
             .position(reproduces)
-            .map_or(BatchOutcome::None, BatchOutcome::Shows))
+            .map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     });
     let found = found.expect("the original reproduces").difference;
     assert_eq!(found.redraws, needed);
@@ -218,12 +218,15 @@ fn the_claim_is_only_what_the_final_runs_have_shown() {
     };
     let only_n1 = |batch: &[Reproducer]| {
         let found = batch.iter().position(|one| nodes(one).contains(&"n1"));
-        (found.map_or(BatchOutcome::None, BatchOutcome::Shows), false)
+        (
+            found.map_or(BatchOutcome::None, BatchOutcome::Reproduces),
+            false,
+        )
     };
     for ((complete, claim), expected) in [
         (claim(&only_n1), "needs 1 of 5 faults in this run"),
         (
-            claim(&|_| (BatchOutcome::Shows(0), true)),
+            claim(&|_| (BatchOutcome::Reproduces(0), true)),
             "needs 0 of 5 faults",
         ),
         (
@@ -248,7 +251,7 @@ fn an_exhausted_budget_leaves_the_result_incomplete() {
         let all = batch.iter().position(|one| nodes(one).len() == 5);
         Ok(match left {
             0 => BatchOutcome::Unknown,
-            _ => all.map_or(BatchOutcome::None, BatchOutcome::Shows),
+            _ => all.map_or(BatchOutcome::None, BatchOutcome::Reproduces),
         })
     };
     let Ok(found) = minimize(reproducer(faults(5)), true, &mut reproduces);
@@ -270,7 +273,7 @@ fn the_frugal_minimizer_finds_the_required_faults_in_few_runs() {
                 .iter()
                 .position(|one| needed.iter().all(|node| nodes(one).contains(node)));
             runs += found.map_or(batch.len(), |index| index + 1);
-            Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+            Ok(found.map_or(BatchOutcome::None, BatchOutcome::Reproduces))
         };
         let Ok(found) = minimize_frugally(reproducer(faults(20)), 5 * SECOND_NS, None, &mut first);
         let found = found.unwrap().difference;
@@ -308,7 +311,7 @@ fn a_dense_timeline_loses_spans_and_follows_its_leader_to_another_replica() {
         let ran = &batch[..found.map_or(batch.len(), |index| index + 1)];
         let counts = ran.iter().map(|run| run.faults.as_ref().unwrap().len());
         faults_run += counts.sum::<usize>();
-        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     };
     let from = reproducer((0..50).map(fault).collect());
     let Ok(found) = minimize_timeline(from, false, Some(&layout), &mut first);
@@ -334,7 +337,7 @@ fn suspected_faults_are_tried_first_and_early() {
         let found = batch
             .iter()
             .position(|one| nodes(one).ends_with(&["n6", "n7"]));
-        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     };
     let Ok(found) = minimize_frugally(
         reproducer(faults(20)),

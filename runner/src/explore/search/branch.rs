@@ -22,7 +22,8 @@ pub struct PlannedBranch {
     /// When the branch ends, in nanoseconds of virtual time since power-on.
     pub until_ns: u64,
     /// The strategy that produced the tape.
-    pub arm: Strategy,
+    #[serde(rename = "arm")]
+    pub strategy: Strategy,
     /// The number of the long run that the branch belongs to; `None` for a short branch.
     #[serde(rename = "runner")]
     pub(super) long_run: Option<u64>,
@@ -89,7 +90,8 @@ pub struct Witness {
     /// The round, counted from one.
     pub round: u64,
     /// The strategy of the last branch.
-    pub arm: Strategy,
+    #[serde(rename = "arm")]
+    pub strategy: Strategy,
 }
 
 impl Witness {
@@ -138,7 +140,7 @@ impl Witness {
             redraws: redraws.collect(),
             at_ns,
             round,
-            arm: branch.arm,
+            strategy: branch.strategy,
         }
     }
 }
@@ -162,7 +164,7 @@ mod tests {
                 redraws: Vec::new(),
                 at_ns: length_ns,
                 round: 1,
-                arm: Strategy::Fresh,
+                strategy: Strategy::Fresh,
             };
             witness.end_dense_faults(length_ns);
             witness.forks

@@ -171,10 +171,10 @@ impl Corpus {
     /// Records a branch's edges and assertion outcomes, and returns which were new.
     pub(super) fn record_coverage(&mut self, summary: &BranchSummary) -> Novelty {
         let before = (self.outcomes.len(), self.edges.len());
-        self.outcomes.extend(&summary.sights.outcomes);
+        self.outcomes.extend(&summary.observed.outcomes);
         let mut new_edge = None;
         let mut hotter_edge = None;
-        for &EdgeHit { way: edge, times } in &summary.coverage {
+        for &EdgeHit { edge, times } in &summary.coverage {
             let bucket = times.max(1).ilog2().min(MAX_BUCKET);
             // A lower hit count is not novel, because it depends on where the branch ends.
             match self.edges.get(&edge) {
@@ -184,7 +184,7 @@ impl Corpus {
             }
             self.edges.insert(edge, bucket);
         }
-        for name in summary.sights.values.keys() {
+        for name in summary.observed.values.keys() {
             self.adopt_goal(name);
         }
         Novelty {
@@ -206,10 +206,8 @@ impl Corpus {
                 && self.goals.iter().all(|known| known.goal.value != name)
             {
                 let value = name.to_owned();
-                self.goals.push(GoalFeedback::new(SearchGoal {
-                    value,
-                    way: direction,
-                }));
+                self.goals
+                    .push(GoalFeedback::new(SearchGoal { value, direction }));
             }
         }
     }
@@ -224,10 +222,10 @@ impl Corpus {
         left: TimeLeft,
         add: impl FnOnce() -> TreeNodeId,
     ) -> Option<TreeNodeId> {
-        if self.mapper.learn(&summary.sights) {
+        if self.mapper.learn(&summary.observed) {
             self.rebuild_cells();
         }
-        let cell = self.mapper.cell(&summary.sights);
+        let cell = self.mapper.cell(&summary.observed);
         let known = self.cells.get_mut(&cell);
         novelty.cell = known.is_none();
         let better = known.is_none_or(|elite| {
@@ -241,17 +239,18 @@ impl Corpus {
             None
         };
         for goal in &mut self.goals {
-            goal.drop_stale_marks(&summary.sights, |elite| elite.at_ns > summary.at_ns);
+            goal.drop_stale_marks(&summary.observed, |elite| elite.at_ns > summary.at_ns);
         }
         let goals = self.goals.iter_mut();
-        let improved = goals.filter_map(|goal| Some((goal.observe(&summary.sights, left)?, goal)));
+        let improved =
+            goals.filter_map(|goal| Some((goal.observe(&summary.observed, left)?, goal)));
         let improved: Vec<_> = improved.collect();
         novelty.goal_progress = !improved.is_empty();
         if !is_elite && edge.is_none() && !novelty.goal_progress {
             return None;
         }
         let node_id = add();
-        let elite = Elite::new(node_id, summary.faults, summary.at_ns, &summary.sights);
+        let elite = Elite::new(node_id, summary.faults, summary.at_ns, &summary.observed);
         for (value, goal) in improved {
             goal.insert(value, left, elite.clone());
         }

@@ -33,7 +33,7 @@ impl EdgeTable {
                 self.after_faults.remove(edge);
             }
         }
-        let all = all.iter().map(|hit| hit.way);
+        let all = all.iter().map(|hit| hit.edge);
         self.after_faults
             .extend(all.filter(|edge| !self.faultless.contains(edge)));
         self.count().saturating_sub(before) as u64
@@ -73,11 +73,10 @@ mod tests {
         let ids = |range: std::ops::Range<u32>| {
             Vec::from_iter(range.map(|id| FIRST_EXACT_EDGE - 10 + id))
         };
-        let hits = Vec::from_iter(
-            ids(0..1_034)
-                .into_iter()
-                .map(|way| EdgeHit { way, times: 1 }),
-        );
+        let hits = Vec::from_iter(ids(0..1_034).into_iter().map(|way| EdgeHit {
+            edge: way,
+            times: 1,
+        }));
         let (mut table, mut draws) = (EdgeTable::default(), Tape::new(1).stream("draws"));
         table.record(&hits, &ids(0..500));
         table.record(&hits, &ids(400..1_010));

@@ -19,7 +19,7 @@ use super::sites::{SiteMark, SiteNews};
 use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
 use crate::explore::islands::{EpochId, IslandProgress, mix};
-use crate::explore::strategy::{StrategyBandit, StrategyStats};
+use crate::explore::strategy::{StrategyStats, StrategyTable};
 use crate::explore::tree::{ROOT, Subtree, TreeNodeId};
 
 /// The most corpus entries that an epoch publishes.
@@ -40,7 +40,7 @@ pub(crate) struct EpochBaseline {
     /// The first tree node that was added or imported in the epoch.
     first_node: TreeNodeId,
     branches: u64,
-    arms: StrategyBandit,
+    strategies: StrategyTable,
     corpus: CorpusMark,
     sites: SiteMark,
 }
@@ -50,14 +50,16 @@ pub(crate) struct EpochBaseline {
 pub struct EpochReport {
     branches: u64,
     rounds: Vec<RoundStats>,
-    arms: StrategyBandit,
+    #[serde(rename = "arms")]
+    strategies: StrategyTable,
     techniques: BTreeMap<String, StrategyStats>,
     found: BTreeMap<String, PropertyViolations>,
     #[serde(default)]
     failures: FailureLog,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     outside_routes: BTreeMap<u64, Witness>,
-    gaps: InconclusiveBranches,
+    #[serde(rename = "gaps")]
+    inconclusive: InconclusiveBranches,
     tally: ReachabilityTally,
     assertions: AssertionCounts,
     traffic: Vec<NetworkSummary>,
@@ -91,8 +93,13 @@ impl EpochReport {
     /// Checks a deserialized report for a search that covers `times`.
     pub fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
         require_plausible("branches", [self.branches])?;
-        let strategies = self.arms.0.values().chain(self.techniques.values());
-        validate_counts(self.rounds.iter(), strategies, &self.found, &self.gaps)?;
+        let strategies = self.strategies.0.values().chain(self.techniques.values());
+        validate_counts(
+            self.rounds.iter(),
+            strategies,
+            &self.found,
+            &self.inconclusive,
+        )?;
         self.failures.validate()?;
         self.sites
             .iter()
@@ -135,7 +142,7 @@ impl Search {
         EpochBaseline {
             first_node,
             branches: self.branches,
-            arms: self.arms.clone(),
+            strategies: self.strategies.clone(),
             corpus: self.corpus.mark(),
             sites: self.portfolio.sites.mark(),
         }
@@ -171,12 +178,12 @@ impl Search {
         let report = EpochReport {
             branches: self.branches - baseline.branches,
             rounds: take(&mut self.rounds),
-            arms: self.arms.since(&baseline.arms),
+            strategies: self.strategies.since(&baseline.strategies),
             techniques: take(&mut self.portfolio.stats),
             found: take(&mut self.found),
             failures: take(&mut self.failures),
             outside_routes: take(&mut self.outside_routes),
-            gaps: take(&mut self.gaps),
+            inconclusive: take(&mut self.inconclusive),
             tally: take(&mut self.tally),
             assertions: take(&mut self.assertions),
             traffic: take(&mut self.traffic),
@@ -192,12 +199,12 @@ impl Search {
         let EpochReport {
             branches,
             rounds,
-            arms,
+            strategies,
             techniques,
             found,
             mut failures,
             outside_routes,
-            gaps,
+            inconclusive,
             tally,
             assertions,
             traffic,
@@ -211,8 +218,8 @@ impl Search {
             self.round.instructions = self.round.instructions.saturating_add(round.instructions);
             self.round.virtual_ns = self.round.virtual_ns.saturating_add(round.virtual_ns);
         }
-        for (strategy, stats) in arms.0 {
-            self.arms.0.entry(strategy).or_default().merge(stats);
+        for (strategy, stats) in strategies.0 {
+            self.strategies.0.entry(strategy).or_default().merge(stats);
         }
         for (technique, stats) in techniques {
             self.portfolio
@@ -230,14 +237,14 @@ impl Search {
             let novelty = self.adopt(&corpus.paths, entry).unwrap_or_default();
             self.round.add_novelty(novelty);
         }
-        self.round.fruitful += self.portfolio.sites.merge(sites);
+        self.round.novel_branches += self.portfolio.sites.merge(sites);
         self.round.cells = self.corpus.cells() as u64;
         let mut relocate = |witness: Witness| Witness {
             from: self.tree.graft(&corpus.paths, witness.from),
             round: job.epoch + 1,
             ..witness
         };
-        self.gaps.merge(gaps, &mut relocate);
+        self.inconclusive.merge(inconclusive, &mut relocate);
         for (route, witness) in outside_routes {
             self.outside_routes
                 .entry(route)

@@ -287,9 +287,9 @@ impl Search {
             witness.end_dense_faults(summary.at_ns.saturating_sub(tree.get(ROOT).at_ns));
             witness
         };
-        self.gaps.record(summary, || witness(summary.at_ns));
-        log.unprobed += u64::from(branch.probes == 0 && summary.over);
-        let was_cut = summary.over && !summary.complete && !summary.failures.is_empty();
+        self.inconclusive.record(summary, || witness(summary.at_ns));
+        log.unprobed += u64::from(branch.probes == 0 && summary.run_ended);
+        let was_cut = summary.run_ended && !summary.complete && !summary.failures.is_empty();
         if was_cut {
             log.cut_branches += 1;
             log.cut_ns = log
@@ -419,7 +419,7 @@ mod tests {
     fn admit(search: &mut Search, failure: Option<(&str, &[&str], Option<&str>)>) {
         let mut summary = BranchSummary {
             at_ns: 100,
-            over: true,
+            run_ended: true,
             complete: true,
             ..BranchSummary::default()
         };

@@ -16,8 +16,9 @@ const MAX_PROPERTIES: usize = 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InconclusiveBranches {
     /// The number of branches for which a plain run would have reported an error: see
-    /// [`BranchSummary::unjudged`].
-    pub unjudged: u64,
+    /// [`BranchSummary::unchecked_reason`].
+    #[serde(rename = "unjudged")]
+    pub unchecked: u64,
     /// The first such branch, and its error.
     pub first: Option<(Witness, String)>,
     /// The number of branches that reached the end of the run.
@@ -29,8 +30,8 @@ pub struct InconclusiveBranches {
 impl InconclusiveBranches {
     /// Counts a branch. `witness` describes its timeline and is called only when needed.
     pub(super) fn record(&mut self, summary: &BranchSummary, witness: impl FnOnce() -> Witness) {
-        if let Some(reason) = &summary.unjudged {
-            self.unjudged += 1;
+        if let Some(reason) = &summary.unchecked_reason {
+            self.unchecked += 1;
             self.first
                 .get_or_insert_with(|| (witness(), reason.clone()));
         }
@@ -43,12 +44,12 @@ impl InconclusiveBranches {
     /// Adds the counts of another search. `relocate` converts its witness and is called only when needed.
     pub(super) fn merge(&mut self, other: Self, relocate: impl FnOnce(Witness) -> Witness) {
         let Self {
-            unjudged,
+            unchecked,
             first,
             ends,
             undecided,
         } = other;
-        self.unjudged += unjudged;
+        self.unchecked += unchecked;
         self.ends += ends;
         if self.first.is_none() {
             self.first = first.map(|(witness, reason)| (relocate(witness), reason));

@@ -451,7 +451,7 @@ impl Search {
                 weight: 1,
             });
             self.scheduler
-                .open(corpus_stages(&self.settings.arms, WEIGHT_SCALE));
+                .open(corpus_stages(&self.settings.strategies, WEIGHT_SCALE));
         }
     }
 
@@ -468,7 +468,7 @@ impl Search {
     /// Whether a technique has completed a branch.
     pub fn has_run(&self, technique: SearchTechnique) -> bool {
         match technique {
-            SearchTechnique::Corpus => self.arms.0.values().any(|stats| stats.branches > 0),
+            SearchTechnique::Corpus => self.strategies.0.values().any(|stats| stats.branches > 0),
             _ => self.portfolio.stats.contains_key(technique.name()),
         }
     }
@@ -488,7 +488,7 @@ impl Search {
     /// The statistics of the corpus's strategies and of the other techniques, by name.
     pub fn strategy_stats(&self) -> impl Iterator<Item = (&str, &StrategyStats)> {
         let strategies = self
-            .arms
+            .strategies
             .0
             .iter()
             .map(|(strategy, stats)| (strategy.name(), stats));
@@ -589,11 +589,11 @@ mod tests {
             );
             let mut summary = BranchSummary {
                 at_ns: 100,
-                over: true,
+                run_ended: true,
                 ..BranchSummary::default()
             };
             summary
-                .sights
+                .observed
                 .values
                 .insert(name.to_owned(), [(0, ObservedValue::Number(1))].into());
             for _ in 0..100 {

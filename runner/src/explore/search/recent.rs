@@ -103,7 +103,7 @@ impl RecentBranches {
         let first = draws.range(all.start, all.end - 1);
         let count = 1 << (draws.below(2) * draws.range(1, MAX_REDRAW_LOG2));
         let mut branch = branch.clone();
-        branch.arm = Strategy::Decisions;
+        branch.strategy = Strategy::Decisions;
         branch.tape.redraw(TapeRedraw {
             stream: stream.clone(),
             numbers: first..all.end.min(first.saturating_add(count)),

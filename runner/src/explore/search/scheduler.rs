@@ -195,7 +195,7 @@ impl Search {
         // A release's checkpoint has only the weights of techniques.
         if self.scheduler.is_empty() {
             self.scheduler
-                .open(self.portfolio.stages(&self.settings.arms));
+                .open(self.portfolio.stages(&self.settings.strategies));
         }
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let starts_dense = self

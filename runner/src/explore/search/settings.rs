@@ -18,7 +18,8 @@ pub struct SearchSettings {
     /// Only tree nodes with a smaller depth than this are forked.
     pub depth: u64,
     /// The minimum length of a branch, in nanoseconds of virtual time.
-    pub stretch_ns: u64,
+    #[serde(rename = "stretch_ns")]
+    pub min_branch_ns: u64,
     /// Branches end at multiples of this since power-on, in nanoseconds. Every run of the plan
     /// pauses at those times, so an uninterrupted run along the same path behaves identically.
     pub grid_ns: u64,
@@ -30,7 +31,8 @@ pub struct SearchSettings {
     /// The seed of the search's own random choices.
     pub seed: u64,
     /// The enabled mutation strategies, besides [`Strategy::Fresh`].
-    pub arms: Vec<Strategy>,
+    #[serde(rename = "arms")]
+    pub strategies: Vec<Strategy>,
     /// Published values to maximize or minimize.
     #[serde(default)]
     pub goals: Vec<SearchGoal>,

@@ -60,8 +60,8 @@ impl MazePlayer {
         let found = self.y >= LAST && self.ticks_in_last_row >= delay;
         BranchSummary {
             at_ns,
-            over: at_ns >= 1_000,
-            sights: observed,
+            run_ended: at_ns >= 1_000,
+            observed,
             instructions: 100,
             failures: found
                 .then(|| ("goal".to_owned(), at_ns))
@@ -93,15 +93,15 @@ impl Maze {
         let settings = SearchSettings {
             branches: 10,
             depth: 64,
-            stretch_ns: STRETCH,
+            min_branch_ns: STRETCH,
             grid_ns: STRETCH,
             end_ns: 1_000,
             quiet_ns: 1_000,
             seed,
-            arms: strategies,
+            strategies,
             goals: Vec::new(),
         };
-        let search = Search::new(settings, Tape::new(1), 0, &start.summary(0, delay).sights);
+        let search = Search::new(settings, Tape::new(1), 0, &start.summary(0, delay).observed);
         Self {
             delay,
             search,
@@ -226,7 +226,7 @@ fn only_possible_branch_points_are_in_use() {
 fn an_edge_is_novel_again_only_in_a_higher_hit_count_bucket() {
     let mut corpus = Corpus::default();
     let novelty = [2, 3, 1, 4, 7, 200, 9_000].map(|times| {
-        let coverage = vec![EdgeHit { way: 5, times }];
+        let coverage = vec![EdgeHit { edge: 5, times }];
         corpus
             .record_coverage(&BranchSummary {
                 coverage,
@@ -258,7 +258,7 @@ fn most_long_storms_begin_in_runs_of_fresh_seeds_and_none_too_deep() {
         };
         assert!(search.tree.get(from).depth < 3);
         let is_fresh =
-            |branch: &PlannedBranch| branch.arm == Strategy::Fresh && branch.from == from;
+            |branch: &PlannedBranch| branch.strategy == Strategy::Fresh && branch.from == from;
         storms += 1;
         healthy += u64::from(from == ROOT || search.planned().iter().any(is_fresh));
     }
@@ -273,12 +273,12 @@ fn storms_from_the_root_also_reseed_inputs() {
     let settings = SearchSettings {
         branches: 40,
         depth: 64,
-        stretch_ns: STRETCH,
+        min_branch_ns: STRETCH,
         grid_ns: STRETCH,
         end_ns: 1_000,
         quiet_ns: 1_000,
         seed: 1,
-        arms: vec![Strategy::Storms],
+        strategies: vec![Strategy::Storms],
         goals: Vec::new(),
     };
     let search = Search::new(settings, Tape::new(1), 0, &ObservedState::default());

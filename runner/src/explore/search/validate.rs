@@ -42,7 +42,12 @@ impl Search {
         require_plausible("branches", [self.branches])?;
         require_plausible("random draws", [self.draws.next])?;
         let strategies = self.strategy_stats().map(|(_, stats)| stats);
-        validate_counts(self.all_rounds(), strategies, &self.found, &self.gaps)?;
+        validate_counts(
+            self.all_rounds(),
+            strategies,
+            &self.found,
+            &self.inconclusive,
+        )?;
         // The combined search of islands plans no branches of its own.
         match self.islands {
             Some(progress) => progress.validate()?,
@@ -75,8 +80,8 @@ pub(super) fn validate_counts<'a>(
         [
             it.new_cells,
             it.new_outcomes,
-            it.new_ways,
-            it.fruitful,
+            it.new_edges,
+            it.novel_branches,
             it.failed,
         ]
     });
@@ -86,7 +91,7 @@ pub(super) fn validate_counts<'a>(
         .undecided
         .values()
         .copied()
-        .chain([gaps.unjudged, gaps.ends]);
+        .chain([gaps.unchecked, gaps.ends]);
     require_plausible(
         "results of branches",
         rounds.chain(strategies).chain(failed).chain(unchecked),

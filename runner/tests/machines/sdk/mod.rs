@@ -31,7 +31,7 @@ fn store() -> ArtifactStore {
 /// Builds a crate in `guests/` as a scenario would.
 fn program(name: &str) -> Vec<u8> {
     let wanted = GuestCrate {
-        folder: Path::new(PROJECT).join("guests").join(name),
+        dir: Path::new(PROJECT).join("guests").join(name),
         source: None,
         bin: format!("chaosrun-{name}"),
         features: Vec::new(),

@@ -20,7 +20,7 @@ impl LapicState {
         }
         let destination = match command >> 18 & 3 {
             0 => self.destination(command),
-            1 => IpiDestination::Oneself(self.index),
+            1 => IpiDestination::Sender(self.index),
             2 => IpiDestination::All,
             _ => IpiDestination::Others(self.index),
         };

@@ -241,7 +241,7 @@ impl LapicState {
     pub fn matches(&self, ipi: &Ipi) -> bool {
         match ipi.destination {
             IpiDestination::All => true,
-            IpiDestination::Oneself(sender) => sender == self.index,
+            IpiDestination::Sender(sender) => sender == self.index,
             IpiDestination::Others(sender) => sender != self.index,
             IpiDestination::Field { logical: false, id } => id == self.index,
             IpiDestination::Field { logical: true, id } => self.matches_logical(id),

@@ -239,7 +239,7 @@ fn destinations_match_as_the_modes_say() {
     assert!(wide.matches(&logical(0x0001_0002)) && wide.matches(&logical(0x0001_ffff)));
     assert!(!wide.matches(&logical(0x0001_0001)) && !wide.matches(&logical(0x0000_0002)));
     assert!(wide.matches(&physical(17)) && !wide.matches(&physical(1)));
-    assert!(flat.matches(&fixed(0x40, IpiDestination::Oneself(1))));
+    assert!(flat.matches(&fixed(0x40, IpiDestination::Sender(1))));
     assert!(!flat.matches(&fixed(0x40, IpiDestination::Others(1))));
     assert!(flat.matches(&fixed(0x40, IpiDestination::Others(0))));
 }
@@ -297,7 +297,7 @@ fn icr_sends_what_is_written_in_its_two_halves() {
         write(&mut lapic, ICR_LOW, 0xc_469a),
         [DeviceEffect::Ipi(startup)]
     );
-    let oneself = fixed(0x51, IpiDestination::Oneself(0));
+    let oneself = fixed(0x51, IpiDestination::Sender(0));
     assert_eq!(
         write(&mut lapic, ICR_LOW, 0x4_4051),
         [DeviceEffect::Ipi(oneself)]

@@ -173,7 +173,7 @@ pub(super) fn check_host(kvm: &Kvm) -> Result<(), KvmHostError> {
         Ok(())
     } else {
         Err(KvmHostError::Processor {
-            what: missing.join(", "),
+            missing: missing.join(", "),
         })
     }
 }

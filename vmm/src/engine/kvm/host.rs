@@ -48,22 +48,22 @@ pub enum KvmHostError {
         version: i32,
     },
     /// The host's kernel is too old.
-    #[error("this host's KVM lacks {what}; a newer kernel is needed")]
+    #[error("this host's KVM lacks {missing}; a newer kernel is needed")]
     Lacks {
         /// The names of the missing capabilities.
-        what: String,
+        missing: String,
     },
     /// The host lacks a CPU feature that the guest's CPU model includes.
-    #[error("this host's CPU or KVM lacks {what}, which the guest's CPU model requires")]
+    #[error("this host's CPU or KVM lacks {missing}, which the guest's CPU model requires")]
     Processor {
         /// The names of the missing features.
-        what: String,
+        missing: String,
     },
     /// A KVM call failed unexpectedly.
-    #[error("KVM failed to {what}: {why}")]
+    #[error("KVM failed to {action}: {why}")]
     Call {
         /// The attempted action, as a verb phrase.
-        what: &'static str,
+        action: &'static str,
         /// The operating system's error message.
         why: String,
     },
@@ -71,9 +71,9 @@ pub enum KvmHostError {
 
 impl KvmHostError {
     /// Returns a `map_err` adapter for a failed attempt to do `what`.
-    pub(super) fn call(what: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> Self {
+    pub(super) fn call(action: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> Self {
         move |error| Self::Call {
-            what,
+            action,
             why: errno_message(error),
         }
     }
@@ -145,7 +145,7 @@ fn check_capabilities(has: impl Fn(u32) -> bool) -> Result<(), KvmHostError> {
         return Ok(());
     }
     let what = missing.join(", ");
-    Err(KvmHostError::Lacks { what })
+    Err(KvmHostError::Lacks { missing: what })
 }
 
 /// The maximum number of retries after `EINTR`.

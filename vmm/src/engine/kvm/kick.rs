@@ -139,7 +139,7 @@ impl ExitWatchdog {
         } else {
             EXIT.set(null_mut());
             Err(KvmHostError::Call {
-                what: "start the watchdog timer",
+                action: "start the watchdog timer",
                 why: std::io::Error::last_os_error().to_string(),
             })
         }

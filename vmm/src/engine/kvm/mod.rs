@@ -91,10 +91,10 @@ impl KvmEngine {
 
 /// Returns a `map_err` adapter for a host failure on `vcpu`.
 fn host_error(vcpu: u32) -> impl FnOnce(String) -> EngineError {
-    move |what| EngineError::Host {
+    move |description| EngineError::Host {
         engine: NAME,
         vcpu,
-        what,
+        description,
     }
 }
 

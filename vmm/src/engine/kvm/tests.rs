@@ -27,7 +27,7 @@ fn exact_preemption_stops_at_the_budget() {
         return;
     }
     let options = EngineOptions {
-        patience_ms: 20,
+        watchdog_ms: 20,
         ..EngineOptions::default()
     };
     let mut engine = KvmEngine::new(

@@ -94,7 +94,7 @@ impl KvmVcpu {
             counters: KvmExitCounters::default(),
         };
         vcpu.store(&kept).map_err(|why| KvmHostError::Call {
-            what: "set a vCPU's power-on state",
+            action: "set a vCPU's power-on state",
             why,
         })?;
         Ok(vcpu)
@@ -198,7 +198,7 @@ impl KvmVcpu {
     ) -> Result<CpuExit, EngineError> {
         let mut end = self.progress.saturating_add(budget);
         let flag = &raw mut self.fd.get_kvm_run().immediate_exit;
-        let mut watch = ExitWatchdog::start(flag, options.patience_ms)
+        let mut watch = ExitWatchdog::start(flag, options.watchdog_ms)
             .map_err(|error| self.host_error(error.to_string()))?;
         loop {
             let exit = self.until_exit(memory, bus, end, options, &mut watch)?;
@@ -413,11 +413,11 @@ impl KvmVcpu {
         }
     }
 
-    fn host_error(&self, what: String) -> EngineError {
+    fn host_error(&self, description: String) -> EngineError {
         EngineError::Host {
             engine: super::NAME,
             vcpu: self.id,
-            what,
+            description,
         }
     }
 

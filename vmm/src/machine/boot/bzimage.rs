@@ -20,10 +20,10 @@ const SECTOR: usize = 512;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BzImageError {
     /// The file is shorter than its header requires.
-    #[error("the bzImage is truncated: it has {have} bytes, but its {what} needs {need}")]
+    #[error("the bzImage is truncated: it has {have} bytes, but its {part} needs {need}")]
     Truncated {
         /// The missing part.
-        what: &'static str,
+        part: &'static str,
         /// The required file size in bytes.
         need: u64,
         /// The actual file size in bytes.
@@ -33,10 +33,10 @@ pub enum BzImageError {
     #[error("the file is neither an ELF executable nor a bzImage")]
     Magic,
     /// A field of the setup header makes the kernel unbootable.
-    #[error("unusable bzImage setup header: {what}")]
+    #[error("unusable bzImage setup header: {problem}")]
     Header {
         /// A description of the problem.
-        what: String,
+        problem: String,
     },
 }
 
@@ -64,7 +64,7 @@ pub fn parse(image: &[u8]) -> Result<BzImage<'_>, BzImageError> {
     if flag != BOOT_FLAG || magic != HEADER_MAGIC {
         return Err(BzImageError::Magic);
     }
-    let refuse = |what: String| Err(BzImageError::Header { what });
+    let refuse = |problem: String| Err(BzImageError::Header { problem });
     if version < VERSION_WITH_PAYLOAD {
         return refuse(format!("boot protocol {version:#06x} is older than 2.08"));
     }
@@ -92,10 +92,10 @@ pub fn parse(image: &[u8]) -> Result<BzImage<'_>, BzImageError> {
     Ok(BzImage { header, payload })
 }
 
-fn need(image: &[u8], what: &'static str, need: u64) -> Result<(), BzImageError> {
+fn need(image: &[u8], part: &'static str, need: u64) -> Result<(), BzImageError> {
     let have = image.len() as u64;
     if need > have {
-        Err(BzImageError::Truncated { what, need, have })
+        Err(BzImageError::Truncated { part, need, have })
     } else {
         Ok(())
     }
@@ -167,7 +167,7 @@ pub(in crate::machine) mod tests {
         assert!(matches!(
             damaged(0x24b, 0xff),
             Some(BzImageError::Truncated {
-                what: "payload",
+                part: "payload",
                 ..
             })
         ));

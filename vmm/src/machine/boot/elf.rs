@@ -23,20 +23,20 @@ const SEGMENT_LOAD: u32 = 1;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElfError {
     /// The file is shorter than its headers require.
-    #[error("the ELF file is truncated: it has {have} bytes, but its {what} needs {need}")]
+    #[error("the ELF file is truncated: it has {have} bytes, but its {part} needs {need}")]
     Truncated {
         /// The missing part.
-        what: &'static str,
+        part: &'static str,
         /// The required file size in bytes.
         need: u64,
         /// The actual file size in bytes.
         have: u64,
     },
     /// The file is not a fixed-address x86-64 executable.
-    #[error("the ELF file is not a static 64-bit x86-64 executable: {what}")]
+    #[error("the ELF file is not a static 64-bit x86-64 executable: {problem}")]
     WrongKind {
         /// A description of the problem.
-        what: String,
+        problem: String,
     },
     /// There is nothing to load.
     #[error("the ELF file has no loadable segment")]
@@ -135,8 +135,8 @@ pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<LoadedKernel, ElfError> 
         .map(|segment| segment.bytes.len() as u64)
         .sum();
     if copied > ram.low() {
-        let what = format!("its segments overlap, and their {copied} bytes exceed the RAM");
-        return Err(ElfError::WrongKind { what });
+        let problem = format!("its segments overlap, and their {copied} bytes exceed the RAM");
+        return Err(ElfError::WrongKind { problem });
     }
     for segment in segments.iter().filter(|segment| !segment.bytes.is_empty()) {
         let in_ram = ram.write(segment.physical.start, segment.bytes);
@@ -150,7 +150,7 @@ pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<LoadedKernel, ElfError> 
 
 /// Checks the ELF header and returns the entry point.
 fn check_header(image: &[u8]) -> Result<u64, ElfError> {
-    let wrong = |what: String| Err(ElfError::WrongKind { what });
+    let wrong = |problem: String| Err(ElfError::WrongKind { problem });
     need(image, "header", HEADER_SIZE as u64)?;
     if !image.starts_with(b"\x7fELF") {
         return wrong(format!("it starts with {:02x?}", &image[..4]));
@@ -173,8 +173,8 @@ fn segments(image: &[u8]) -> Result<Vec<ElfSegment<'_>>, ElfError> {
     let table = u64_at(image, 32);
     let count = usize::from(u16_at(image, 56));
     if table < HEADER_SIZE as u64 {
-        let what = format!("its program headers start at byte {table}, inside the ELF header");
-        return Err(ElfError::WrongKind { what });
+        let problem = format!("its program headers start at byte {table}, inside the ELF header");
+        return Err(ElfError::WrongKind { problem });
     }
     let size = (count * PROGRAM_HEADER_SIZE) as u64;
     need(image, "program header table", table.saturating_add(size))?;
@@ -203,10 +203,10 @@ fn segments(image: &[u8]) -> Result<Vec<ElfSegment<'_>>, ElfError> {
     Ok(segments)
 }
 
-fn need(image: &[u8], what: &'static str, need: u64) -> Result<(), ElfError> {
+fn need(image: &[u8], part: &'static str, need: u64) -> Result<(), ElfError> {
     let have = image.len() as u64;
     if need > have {
-        Err(ElfError::Truncated { what, need, have })
+        Err(ElfError::Truncated { part, need, have })
     } else {
         Ok(())
     }

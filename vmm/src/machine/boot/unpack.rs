@@ -18,18 +18,18 @@ const LZ4_MAGIC: [u8; 4] = [0x02, 0x21, 0x4c, 0x18];
 #[derive(Debug, thiserror::Error)]
 pub enum DecompressError {
     /// The compression format is unsupported.
-    #[error("the kernel is compressed with {what}; use gzip, xz, lzma, lz4 or zstd")]
+    #[error("the kernel is compressed with {format}; use gzip, xz, lzma, lz4 or zstd")]
     Format {
         /// The format's name, or the first bytes of the payload.
-        what: String,
+        format: String,
     },
     /// The payload is damaged.
-    #[error("the kernel's {format} payload is damaged: {what}")]
+    #[error("the kernel's {format} payload is damaged: {message}")]
     Damaged {
         /// The format's name.
         format: &'static str,
         /// The decoder's error message.
-        what: String,
+        message: String,
     },
     /// The decompressed kernel exceeds the size limit.
     #[error("the kernel's payload unpacks to more than {UNPACKED_MAX} bytes")]
@@ -84,22 +84,22 @@ pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, DecompressError> {
             let decoder =
                 zstd::Decoder::with_buffer(payload).map_err(|error| DecompressError::Damaged {
                     format: "zstd",
-                    what: error.to_string(),
+                    message: error.to_string(),
                 })?;
             // The kernel's build appends the unpacked size, which is not a second frame.
             drain("zstd", decoder.single_frame(), hint)
         }
         [a, b, c, d, rest @ ..] if [*a, *b, *c, *d] == LZ4_MAGIC => lz4(rest, hint),
         [b'B', b'Z', b'h', ..] => Err(DecompressError::Format {
-            what: "bzip2".to_owned(),
+            format: "bzip2".to_owned(),
         }),
         [0x89, b'L', b'Z', b'O', ..] => Err(DecompressError::Format {
-            what: "lzo".to_owned(),
+            format: "lzo".to_owned(),
         }),
         _ => {
             let magic = &payload[..payload.len().min(8)];
             Err(DecompressError::Format {
-                what: format!("an unknown format ({magic:02x?})"),
+                format: format!("an unknown format ({magic:02x?})"),
             })
         }
     }
@@ -126,7 +126,7 @@ fn lzma(
 ) -> Result<Vec<u8>, DecompressError> {
     let stream = stream.map_err(|error| DecompressError::Damaged {
         format,
-        what: error.to_string(),
+        message: error.to_string(),
     })?;
     drain(
         format,
@@ -147,7 +147,7 @@ fn drain(
         .read_to_end(&mut unpacked)
         .map_err(|error| DecompressError::Damaged {
             format,
-            what: error.to_string(),
+            message: error.to_string(),
         })?;
     if unpacked.len() as u64 > UNPACKED_MAX {
         return Err(DecompressError::TooLarge);
@@ -158,9 +158,9 @@ fn drain(
 /// Decompresses the legacy LZ4 format: a sequence of length-prefixed blocks. The total size that
 /// the kernel build appends is too short to be mistaken for a block.
 fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, DecompressError> {
-    let damaged = |what: String| DecompressError::Damaged {
+    let damaged = |message: String| DecompressError::Damaged {
         format: "lz4",
-        what,
+        message,
     };
     let mut unpacked = Vec::with_capacity(hint);
     let mut block = vec![0; LZ4_BLOCK];

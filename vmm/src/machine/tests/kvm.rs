@@ -13,9 +13,9 @@ use crate::time::VirtTime;
 const CODE_AT: u64 = 0x10_0000;
 const MILLI: u64 = 1_000_000;
 
-fn options(patience_ms: u64, allow_nondeterminism: bool) -> EngineOptions {
+fn options(watchdog_ms: u64, allow_nondeterminism: bool) -> EngineOptions {
     EngineOptions {
-        patience_ms,
+        watchdog_ms,
         allow_nondeterminism,
         ..EngineOptions::default()
     }

@@ -56,7 +56,7 @@ pub struct NetworkConfig {
     /// The destination of a pcapng capture, if any.
     pub capture: Option<Box<dyn Write + Send>>,
     /// Whether `capture` appends to an existing capture, so that no file header is written.
-    pub capture_goes_on: bool,
+    pub append_capture: bool,
 }
 
 impl NetworkConfig {
@@ -70,7 +70,7 @@ impl NetworkConfig {
             reach: Reachability::All,
             layer: LinkFaultLayer::default(),
             capture: None,
-            capture_goes_on: false,
+            append_capture: false,
         }
     }
 }

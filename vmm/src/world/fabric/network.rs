@@ -121,7 +121,7 @@ impl FabricNetwork {
         }
         let capture = config.capture.map(|out| {
             let names = ports.iter().map(|port| port.name.as_str());
-            match config.capture_goes_on {
+            match config.append_capture {
                 true => PcapWriter::resume(out),
                 false => PcapWriter::new(out, names),
             }

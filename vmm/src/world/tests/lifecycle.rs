@@ -284,7 +284,7 @@ fn the_realtime_offset_survives_restarts() {
     let script = NodeScript::new(0, vec![]);
     let calls = Arc::clone(&script.calls);
     let mut world = world(vec![script], plain(), 1, 1);
-    let moved = |moved_ns| WorldCommand::MoveWall { node: 0, moved_ns };
+    let moved = |moved_ns| WorldCommand::SetDateOffset { node: 0, moved_ns };
     for command in [
         moved(7),
         WorldCommand::Start { node: 0 },

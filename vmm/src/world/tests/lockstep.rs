@@ -345,7 +345,7 @@ fn what_cannot_be_configured_is_refused() {
     assert!(matches!(
         same,
         Err(WorldError::Twice {
-            what: "networks",
+            kind: "networks",
             ..
         })
     ));

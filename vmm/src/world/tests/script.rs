@@ -242,7 +242,7 @@ impl ScriptedBackend {
                 return Err(EngineError::Host {
                     engine: "scripted",
                     vcpu: 0,
-                    what: "as the script says".to_owned(),
+                    description: "as the script says".to_owned(),
                 });
             }
             ScriptAction::Panic => panic!("scripted"),
@@ -369,7 +369,7 @@ impl NodeBackend for ScriptedBackend {
             return Err(EngineError::Host {
                 engine: "scripted",
                 vcpu: 0,
-                what: "the script refuses restores".to_owned(),
+                description: "the script refuses restores".to_owned(),
             });
         }
         self.clone_from(scripted(saved));

@@ -67,7 +67,7 @@ fn command(stream: &mut Stream) -> WorldCommand {
             disk: 0,
             id: 1,
         },
-        _ => WorldCommand::MoveWall {
+        _ => WorldCommand::SetDateOffset {
             node,
             moved_ns: stream.below(1000) as i64,
         },

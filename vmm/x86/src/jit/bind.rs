@@ -139,7 +139,7 @@ impl JitBindings {
     /// Restores the interpreter handlers of all blocks after the store was flushed. Blocks that had
     /// been compiled get a low threshold, so they are soon recompiled if they still execute.
     pub(crate) fn detach_all(&mut self) {
-        self.counts.starts_over += 1;
+        self.counts.store_flushes += 1;
         for (block, adopted) in std::mem::take(&mut self.attached) {
             for (index, compiled_op) in adopted.ops.iter().enumerate() {
                 // SAFETY: the block is valid and therefore in the cache, and it has one op per

@@ -9,7 +9,7 @@ pub struct JitStats {
     /// Traces built by this machine.
     pub traces: u64,
     /// Traces rebuilt because one of their guards failed too often.
-    pub traces_mended: u64,
+    pub traces_rebuilt: u64,
     /// Decoded blocks to which JIT code was attached, whichever machine compiled it.
     pub adopted: u64,
     /// Guest pages bound to store pages.
@@ -17,9 +17,9 @@ pub struct JitStats {
     /// Guest pages unbound because they were written.
     pub unbound: u64,
     /// Flushes of the code store that this machine observed.
-    pub starts_over: u64,
+    pub store_flushes: u64,
     /// Returns that reached the landing pad of a different call.
     pub foreign_returns: u64,
     /// Fast TLB code entries cleared because their pages were unbound.
-    pub shortcuts_forgotten: u64,
+    pub fast_entries_cleared: u64,
 }

@@ -224,7 +224,7 @@ impl EmulatedCpu {
         }
         match exit {
             CpuExit::Halt => self.outcome(),
-            CpuExit::Unimplemented(what) => Err(format!("unimplemented: {}", what.what)),
+            CpuExit::Unimplemented(what) => Err(format!("unimplemented: {}", what.description)),
             other => Err(format!("{other:?} at {:#x}", self.cpu.state().rip)),
         }
     }

@@ -86,7 +86,7 @@ fn exact_edges_are_counted_and_watched_alike_by_the_interpreter_and_the_jit() {
     assert!(
         edges
             .iter()
-            .all(|hit| hit.way >= 1 << 18 && hit.guest_id().is_none())
+            .all(|hit| hit.edge >= 1 << 18 && hit.guest_id().is_none())
     );
     assert_eq!(
         (coverage(1, true), coverage(1, false)),
@@ -98,7 +98,7 @@ fn exact_edges_are_counted_and_watched_alike_by_the_interpreter_and_the_jit() {
             for _ in 0..8 {
                 m.code.watch_edges(&[]);
                 assert_eq!(m.run(1_000 * ROUND), CpuExit::Budget);
-                m.code.watch_edges(&[edges[0].way]);
+                m.code.watch_edges(&[edges[0].edge]);
                 assert_eq!(m.run(1_000 * ROUND), CpuExit::Stop);
                 assert_eq!(m.cpu.retired() % ROUND, ROUND - 2);
                 assert_eq!(m.run(2), CpuExit::Budget);

@@ -238,5 +238,9 @@ fn exception_outside_of_long_mode_ends_the_run_with_its_reason() {
         panic!("not an unimplemented exit")
     };
     assert_eq!((what.rip, what.bits), (CODE, 32));
-    assert!(what.what.contains("exception 6"), "{}", what.what);
+    assert!(
+        what.description.contains("exception 6"),
+        "{}",
+        what.description
+    );
 }

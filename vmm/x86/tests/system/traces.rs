@@ -268,7 +268,7 @@ fn a_trace_is_rebuilt_once_when_its_branch_changes_direction() {
         assert_eq!(m.run(1 << 20), CpuExit::Halt);
         assert_eq!(m.gpr(3), turns_at as u64);
         assert!(m.code.counts().traces > 0);
-        assert_eq!(m.code.counts().traces_mended, mended);
+        assert_eq!(m.code.counts().traces_rebuilt, mended);
     }
 }
 

@@ -30,9 +30,9 @@ fn call_gate_ends_the_run_and_names_instruction_bytes_and_place() {
     assert_eq!((what.vcpu, what.rip, what.bits), (0, p.at(1), 64));
     assert_eq!(what.bytes, [0xff, 0x18]);
     assert!(
-        what.what.contains("call") && what.what.contains("gate"),
+        what.description.contains("call") && what.description.contains("gate"),
         "{}",
-        what.what
+        what.description
     );
     let text = what.to_string();
     assert!(
@@ -51,7 +51,11 @@ fn code_outside_ram_ends_the_run() {
     m.change(|state| state.gpr[reg::RAX] = 0x6000_0000_0123);
     let what = unimplemented(&mut m);
     assert_eq!((what.rip, what.bytes.len()), (0x6000_0000_0123, 0));
-    assert!(what.what.contains("0xfee00123"), "{}", what.what);
+    assert!(
+        what.description.contains("0xfee00123"),
+        "{}",
+        what.description
+    );
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl BrokenObject<'_> {
             &self.operations[index],
             &mut ValueInterner::default(),
         );
-        matches!(effect, Ok(OperationEffect::Sure(action)) if action.put.is_none())
+        matches!(effect, Ok(OperationEffect::Definite(action)) if action.put.is_none())
     }
 
     /// The operations that saw a value which was never written, or had certainly been replaced.
@@ -110,8 +110,8 @@ impl BrokenObject<'_> {
             let (action, end_ns) =
                 match values::interpret(self.model, operation, &mut values).ok()? {
                     OperationEffect::Nothing => continue,
-                    OperationEffect::Perhaps(action) => (action, None),
-                    OperationEffect::Sure(action) => {
+                    OperationEffect::Possible(action) => (action, None),
+                    OperationEffect::Definite(action) => {
                         (action, operation.returned.map(|end| end.time_ns))
                     }
                 };

@@ -86,7 +86,7 @@ pub fn with_counterexample(
         operation: index,
         shown,
         part: Some(CounterexampleInfo {
-            whatever_before: part.any_start,
+            any_initial_value: part.any_start,
             minimal: part.minimal,
         }),
     }

@@ -115,7 +115,7 @@ pub struct LinearizabilityViolation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CounterexampleInfo {
     /// Whether the counterexample holds for any initial value.
-    pub whatever_before: bool,
+    pub any_initial_value: bool,
     /// Whether no operation can be removed from it.
     pub minimal: bool,
 }
@@ -225,7 +225,7 @@ impl LinearizableChecker {
                         .iter()
                         .map(|at| self.recorder.to_report(*at))
                         .collect(),
-                    whatever_before: info.whatever_before,
+                    any_initial_value: info.any_initial_value,
                     minimal: info.minimal,
                 };
                 if let Some(last) = failed.evidence.last_mut() {
@@ -380,7 +380,7 @@ fn observes(model: HistoryModel, operation: &ClientOperation) -> bool {
         | HistoryModel::Set => {
             let effect = values::interpret(model, operation, values);
             let any = register::RegisterGuard::Any;
-            matches!(effect, Ok(OperationEffect::Sure(action)) if action.guard != any)
+            matches!(effect, Ok(OperationEffect::Definite(action)) if action.guard != any)
         }
     }
 }
@@ -442,8 +442,8 @@ fn search_input(
     for index in indices {
         let (action, optional) = match values::interpret(model, &operations[*index], values)? {
             OperationEffect::Nothing => continue,
-            OperationEffect::Sure(action) => (action, false),
-            OperationEffect::Perhaps(action) => (action, true),
+            OperationEffect::Definite(action) => (action, false),
+            OperationEffect::Possible(action) => (action, true),
         };
         kept.push(*index);
         ops.push(RegisterOp { action, optional });
@@ -516,16 +516,16 @@ fn check_queue(
     let mut kept = Vec::new();
     let mut actions = Vec::new();
     for index in indices {
-        if let Some(what) = queue::interpret(&operations[*index], values)? {
+        if let Some(action) = queue::interpret(&operations[*index], values)? {
             kept.push(*index);
-            actions.push(what);
+            actions.push(action);
         }
     }
     let mut ops: Vec<QueueOp> = kept
         .iter()
         .zip(actions)
-        .map(|(index, what)| QueueOp {
-            what,
+        .map(|(index, action)| QueueOp {
+            action,
             begin: 0,
             end: u64::MAX,
             op: *index,
@@ -557,7 +557,7 @@ fn check_queue(
                 operation: last,
                 shown: vec![(COUNTEREXAMPLE_LABEL, ops)],
                 part: Some(CounterexampleInfo {
-                    whatever_before: false,
+                    any_initial_value: false,
                     minimal,
                 }),
             }))

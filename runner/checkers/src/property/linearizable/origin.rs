@@ -25,7 +25,7 @@ pub(super) fn explain(
     }
     let observer = &operations[index];
     let values = &mut ValueInterner::default();
-    let OperationEffect::Sure(action) = interpret(model, observer, values).ok()? else {
+    let OperationEffect::Definite(action) = interpret(model, observer, values).ok()? else {
         return None;
     };
     let RegisterGuard::Is(seen) = action.guard else {
@@ -35,7 +35,7 @@ pub(super) fn explain(
         return None;
     }
     let mut stores = |operation: &ClientOperation| match interpret(model, operation, values) {
-        Ok(OperationEffect::Sure(action) | OperationEffect::Perhaps(action)) => {
+        Ok(OperationEffect::Definite(action) | OperationEffect::Possible(action)) => {
             action.put == Some(seen)
         }
         _ => false,

@@ -25,7 +25,7 @@ use crate::property::json::ExactJson;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueOp {
     /// The operation's effect.
-    pub what: QueueAction,
+    pub action: QueueAction,
     /// The position of the invocation.
     pub begin: u64,
     /// The position of the completion, or `u64::MAX` if it never completed.
@@ -128,7 +128,7 @@ impl QueueItem {
 #[must_use]
 pub fn check(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
     let mut enqueued = BTreeSet::new();
-    let distinct = ops.iter().all(|op| match op.what {
+    let distinct = ops.iter().all(|op| match op.action {
         QueueAction::Enqueue { value, .. } => enqueued.insert(value),
         _ => true,
     });
@@ -146,12 +146,12 @@ fn distinct_values(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
     };
     let unknown: Vec<QueueOp> = ops
         .iter()
-        .filter(|op| op.what == QueueAction::Unknown)
+        .filter(|op| op.action == QueueAction::Unknown)
         .copied()
         .collect();
     let empties: Vec<QueueOp> = ops
         .iter()
-        .filter(|op| op.what == QueueAction::Dequeue { got: None })
+        .filter(|op| op.action == QueueAction::Dequeue { got: None })
         .copied()
         .collect();
     assign_unknown(&mut items, &unknown, &empties);
@@ -194,7 +194,7 @@ const fn violation(why: String, ops: Vec<usize>) -> QueueResult {
 
 fn is_unknown(item: &QueueItem) -> bool {
     item.dequeue
-        .is_some_and(|op| op.what == QueueAction::Unknown)
+        .is_some_and(|op| op.action == QueueAction::Unknown)
 }
 
 /// Pairs each value's enqueue with its dequeue.
@@ -202,7 +202,7 @@ fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueI
     let mut items: BTreeMap<u32, QueueItem> = BTreeMap::new();
     let mut unsure = BTreeSet::new();
     for op in ops {
-        if let QueueAction::Enqueue { value, sure } = op.what {
+        if let QueueAction::Enqueue { value, sure } = op.action {
             let mut enqueue = *op;
             if !sure {
                 enqueue.end = u64::MAX;
@@ -217,7 +217,7 @@ fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueI
         }
     }
     for op in ops {
-        let QueueAction::Dequeue { got: Some(value) } = op.what else {
+        let QueueAction::Dequeue { got: Some(value) } = op.action else {
             continue;
         };
         let text = values.text(value);

@@ -244,7 +244,7 @@ fn set_violation(
         operation,
         shown: vec![("operation", vec![operation]), (COUNTEREXAMPLE_LABEL, part)],
         part: Some(CounterexampleInfo {
-            whatever_before: false,
+            any_initial_value: false,
             minimal: true,
         }),
     }
@@ -416,8 +416,8 @@ fn is_linearizable(
                 &mut ValueInterner::default(),
             )? {
                 OperationEffect::Nothing => continue,
-                OperationEffect::Sure(action) => (action, false),
-                OperationEffect::Perhaps(action) => (action, true),
+                OperationEffect::Definite(action) => (action, false),
+                OperationEffect::Possible(action) => (action, true),
             };
             kept.push(*index);
             optional.push(is_optional);

@@ -46,9 +46,9 @@ pub enum OperationEffect {
     /// The operation failed or carries no information.
     Nothing,
     /// The action definitely took effect.
-    Sure(RegisterAction),
+    Definite(RegisterAction),
     /// The action may have taken effect.
-    Perhaps(RegisterAction),
+    Possible(RegisterAction),
 }
 
 /// Interprets a recorded operation under `model`.
@@ -67,12 +67,12 @@ pub fn interpret(
     };
     Ok(match (operation.outcome, action) {
         (OperationOutcome::Fail, _) | (_, None) => OperationEffect::Nothing,
-        (OperationOutcome::Ok, Some(action)) => OperationEffect::Sure(action),
+        (OperationOutcome::Ok, Some(action)) => OperationEffect::Definite(action),
         // A read with an unknown outcome carries no information.
         (OperationOutcome::Unknown, Some(RegisterAction { put: None, .. })) => {
             OperationEffect::Nothing
         }
-        (OperationOutcome::Unknown, Some(action)) => OperationEffect::Perhaps(action),
+        (OperationOutcome::Unknown, Some(action)) => OperationEffect::Possible(action),
     })
 }
 

@@ -38,10 +38,7 @@ pub(super) fn symptom(result: &CheckResult) -> String {
     let reason = reason
         .split_once(": it failed ")
         .map_or(reason, |(start, _)| start);
-    let node = result
-        .moment
-        .as_ref()
-        .and_then(|moment| moment.node.as_ref());
+    let node = result.at.as_ref().and_then(|moment| moment.node.as_ref());
     let reason = node.map_or(reason.to_owned(), |node| {
         reason
             .replacen(&format!(" on {node}"), "", 1)

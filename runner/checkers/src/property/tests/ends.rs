@@ -67,9 +67,9 @@ fn panics_and_crashes() {
         Fail
     );
     let mut run = CheckerHarness::of("");
-    let what = "an instruction".to_owned();
+    let feature = "an instruction".to_owned();
     assert_eq!(
-        run.node(1, "n1", NodeChange::Unimplemented { what })
+        run.node(1, "n1", NodeChange::Unimplemented { feature })
             .verdict(name),
         Inconclusive
     );
@@ -104,13 +104,13 @@ fn the_kernel_may_kill_programs_while_a_fault_takes_memory() {
 #[test]
 fn hangs() {
     let name = "no-hang";
-    let how = StuckKind::InterruptsOff { vcpu: 0, rip: 1 };
+    let kind = StuckKind::InterruptsOff { vcpu: 0, rip: 1 };
     let mut run = CheckerHarness::of("no-hang within=\"5s\" on=\"n1\"");
     assert_eq!(run.verdict(name), Inconclusive, "no observations");
-    run.node(1_000, "n1", NodeChange::Stuck { how })
+    run.node(1_000, "n1", NodeChange::Stuck { kind })
         .node(3_000, "n1", NodeChange::Unstuck);
     assert_eq!(run.verdict(name), Pass);
-    run.node(4_000, "n1", NodeChange::Stuck { how });
+    run.node(4_000, "n1", NodeChange::Stuck { kind });
     run.node(5_000, "n1", NodeChange::Paused);
     assert!(!run.checkers.advance(11_000 * MS), "the node is paused");
     run.node(11_000, "n1", NodeChange::Resumed);
@@ -125,16 +125,16 @@ fn hangs() {
     );
     let mut run = CheckerHarness::of("");
     run.started(0)
-        .node(1_000, "n1", NodeChange::Stuck { how })
+        .node(1_000, "n1", NodeChange::Stuck { kind })
         .node(2_000, "n1", NodeChange::Crashed);
     assert_eq!(run.verdict(name), Pass, "the node was killed");
 }
 
 #[test]
 fn a_node_that_halted_forever_hangs_however_soon_the_run_ends() {
-    let how = StuckKind::HaltedForEver;
+    let kind = StuckKind::HaltedForever;
     let mut run = CheckerHarness::of("");
-    run.started(0).node(1_000, "n1", NodeChange::Stuck { how });
+    run.started(0).node(1_000, "n1", NodeChange::Stuck { kind });
     assert_eq!(
         run.one("no-hang", &RunEnd::completed(1_500 * MS)).verdict,
         Fail
@@ -150,12 +150,12 @@ fn a_node_that_halted_forever_hangs_however_soon_the_run_ends() {
 fn a_node_that_does_not_become_ready_hangs() {
     let mut run = CheckerHarness::of("always \"safe\"");
     run.started(0);
-    let how = RunEndKind::NotReady {
+    let kind = RunEndKind::NotReady {
         nodes: vec!["n2".into()],
     };
     let end = RunEnd {
         time_ns: 60_000 * MS,
-        how,
+        kind,
     };
     let hang = run.one("no-hang", &end);
     assert_eq!(

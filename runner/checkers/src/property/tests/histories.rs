@@ -39,8 +39,8 @@ fn linearizable_histories() {
         [("write", "1", Some("null")), ("read", "null", Some("null"))]
     );
     assert_eq!(part.operations[1].returned_ns, Some(6 * MS));
-    assert!(part.whatever_before && part.minimal);
-    assert_eq!(failed.moment.unwrap().vtime_ns, 6 * MS);
+    assert!(part.any_initial_value && part.minimal);
+    assert_eq!(failed.at.unwrap().vtime_ns, 6 * MS);
     let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     run.step(1, 1, HistoryStepKind::Ok, "write", json!(1));
     assert_eq!(

@@ -19,7 +19,7 @@ fn always_of_an_assertion() {
         (failed.verdict, failed.failure),
         (Fail, Some(FindingKind::Invariant))
     );
-    assert_eq!(failed.moment.unwrap().vtime_ns, 6 * MS);
+    assert_eq!(failed.at.unwrap().vtime_ns, 6 * MS);
     assert!(failed.evidence[0].text.contains("\"term\": 3"));
 }
 

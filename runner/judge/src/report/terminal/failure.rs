@@ -75,11 +75,11 @@ pub(super) fn finding(
 
 fn context_line(finding: &Finding, report: &RunReport) -> String {
     let node = finding
-        .moment
+        .at
         .node
         .as_deref()
         .map(|node| format!(" on {}", text::line(node, 40)));
-    let when = time::seconds_micros(finding.moment.vtime_ns);
+    let when = time::seconds_micros(finding.at.vtime_ns);
     let mut parts = vec![
         finding.kind.as_str().to_owned(),
         format!("at {when} s{}", node.unwrap_or_default()),
@@ -183,8 +183,8 @@ fn events(out: &mut String, finding: &Finding, ready_ns: Option<u64>, style: Ter
     for event in shown {
         out.push_str(&event_line(event, column, ready_ns, style));
     }
-    let when = time_columns(finding.moment.vtime_ns, ready_ns);
-    let node = text::line(finding.moment.node.as_deref().unwrap_or("·"), column);
+    let when = time_columns(finding.at.vtime_ns, ready_ns);
+    let node = text::line(finding.at.node.as_deref().unwrap_or("·"), column);
     let end = format!(
         "{when}  {node:<column$}  ✗ {}",
         text::line(&finding.property, 100)

@@ -142,7 +142,7 @@ pub(super) fn other_findings(
         let line = format!(
             "seed {} · at {} s · {} · {}",
             text::line(&finding.seed, 24),
-            time::seconds_micros(finding.moment.vtime_ns),
+            time::seconds_micros(finding.at.vtime_ns),
             time::counted(finding.faults.steps.len() as u64, "fault", "faults"),
             text::short_line(&finding.summary)
         );

@@ -195,7 +195,7 @@ fn is_surefire_time(value: &[u8]) -> bool {
 
 fn strict(document: &ReportDocument) -> String {
     let options = JunitOptions {
-        flavour: JunitFlavor::Strict,
+        flavor: JunitFlavor::Strict,
         ..JunitOptions::default()
     };
     to_string(document, options).expect("the sample serializes")

@@ -43,7 +43,7 @@ fn document_with(text: &str) -> ReportDocument {
             (finding.summary, finding.replay_command) = (own(), own());
             finding.evidence = vec![Evidence::new(text, own())];
             finding.faults.steps[0].fault = own();
-            finding.moment = TimelinePoint::on(text, 1);
+            finding.at = TimelinePoint::on(text, 1);
             let line = RunEventKind::Console { line: own() };
             finding.nearest_events = vec![RunEvent::new(0, 1, Some(text), line)];
         }

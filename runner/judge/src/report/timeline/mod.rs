@@ -97,8 +97,8 @@ impl RunTimeline {
             .properties
             .iter()
             .filter(|property| property.verdict == Verdict::Fail);
-        let points = failed.filter_map(|property| property.moment.as_ref());
-        let found = report.findings.iter().map(|finding| &finding.moment);
+        let points = failed.filter_map(|property| property.at.as_ref());
+        let found = report.findings.iter().map(|finding| &finding.at);
         let steps = report
             .findings
             .iter()

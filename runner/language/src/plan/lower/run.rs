@@ -362,9 +362,9 @@ fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
             ("lowest", GoalDirection::Lowest),
         ]
         .into_iter()
-        .flat_map(|(key, way)| {
+        .flat_map(|(key, direction)| {
             let values = block.texts(key).into_iter().map(|text| text.value);
-            values.map(move |value| SearchGoal { value, way })
+            values.map(move |value| SearchGoal { value, direction })
         })
         .collect(),
         seed: block.unsigned("seed").unwrap_or(1),

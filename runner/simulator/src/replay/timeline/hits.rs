@@ -103,7 +103,7 @@ impl StopProbe {
 
 impl MachineProbe for StopProbe {
     fn breakpoints(&self) -> Option<&BreakpointSet> {
-        Some(&self.breakpoints).filter(|set| set.what != WatchSet::default())
+        Some(&self.breakpoints).filter(|set| set.addresses != WatchSet::default())
     }
 
     fn watched_ranges(&self) -> &[Range<u64>] {

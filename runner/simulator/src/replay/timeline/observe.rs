@@ -56,7 +56,7 @@ impl ReplayTimeline<'_> {
         {
             let source = EngineError::Lacks {
                 engine: "kvm",
-                what: "breakpoints or tracing; use the exact engine",
+                feature: "breakpoints or tracing; use the exact engine",
             };
             return Err(WorldError::Engine {
                 node: spec.name.clone(),

@@ -54,7 +54,7 @@ impl RunController<'_> {
     pub(super) fn end_for_checkers(&self, end: &RunEndReason) -> RunEnd {
         RunEnd {
             time_ns: self.now_ns,
-            how: self.end_kind(end),
+            kind: self.end_kind(end),
         }
     }
 
@@ -104,17 +104,17 @@ impl RunController<'_> {
         let mut outcome = RunOutcome {
             notes: Vec::new(),
             caveats: summary.caveats.into_iter().collect(),
-            trouble: summary.host_errors,
+            host_errors: summary.host_errors,
             unhealed: self.unhealed,
             end,
             ready_ns: self.ready_ns,
             end_ns: now,
             instructions: summary.instructions,
             chain: summary.chain,
-            judgements: results,
+            results,
             events,
             events_dropped,
-            unheard: dropped_messages,
+            dropped_messages,
             captures_cut: summary.captures_cut,
             console_bytes: self
                 .console_readers

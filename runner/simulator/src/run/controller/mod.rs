@@ -548,10 +548,10 @@ impl<'a> RunController<'a> {
                     };
                     let kind = match ended {
                         None => ObservationKind::Catalog(site),
-                        Some(CommandResult { well, details }) => {
+                        Some(CommandResult { succeeded, details }) => {
                             ObservationKind::Assert(AssertionHit {
                                 site,
-                                condition: well,
+                                condition: succeeded,
                                 details,
                             })
                         }
@@ -569,7 +569,7 @@ impl<'a> RunController<'a> {
                     fault: event,
                 } => {
                     tracing::debug!(at_ns = now, id, ?stage, kind = %event.name, "fault");
-                    let begins = matches!(stage, FaultTransition::Begin | FaultTransition::Moment);
+                    let begins = matches!(stage, FaultTransition::Begin | FaultTransition::Instant);
                     // Liveness checks assume that the quiet period has no faults.
                     assert!(
                         !(self.quiet && begins),
@@ -592,7 +592,7 @@ impl<'a> RunController<'a> {
                         let kind = ObservationKind::FaultBegan { id, class, nodes };
                         self.emit(now, None, None, kind);
                     }
-                    if matches!(stage, FaultTransition::End | FaultTransition::Moment) {
+                    if matches!(stage, FaultTransition::End | FaultTransition::Instant) {
                         self.emit(now, None, None, ObservationKind::FaultEnded { id });
                     }
                 }

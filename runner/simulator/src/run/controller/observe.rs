@@ -79,7 +79,7 @@ impl RunController<'_> {
             MachineEvent::IgnoresInterrupts { vcpu, rip } => {
                 self.lifecycles[node].on_lockup(vcpu);
                 let how = StuckKind::InterruptsOff { vcpu, rip };
-                self.emit_node_change(time, node, NodeChange::Stuck { how });
+                self.emit_node_change(time, node, NodeChange::Stuck { kind: how });
             }
             MachineEvent::TakesInterrupts { vcpu } => {
                 if self.lifecycles[node].on_lockup_end(vcpu) {
@@ -360,12 +360,12 @@ impl RunController<'_> {
             }
             MachineStop::TripleFault { .. } => NodeChange::TripleFault,
             MachineStop::HaltedForever { .. } => NodeChange::Stuck {
-                how: StuckKind::HaltedForEver,
+                kind: StuckKind::HaltedForever,
             },
-            MachineStop::Unimplemented(what) => {
-                let what = format!("{}: {what}", self.plan.nodes[node].name);
-                self.unimplemented = Some(what.clone());
-                NodeChange::Unimplemented { what }
+            MachineStop::Unimplemented(feature) => {
+                let feature = format!("{}: {feature}", self.plan.nodes[node].name);
+                self.unimplemented = Some(feature.clone());
+                NodeChange::Unimplemented { feature }
             }
         };
         if change != NodeChange::Reset {

@@ -86,7 +86,7 @@ impl RunController<'_> {
         let record = FaultAction::Record {
             id: CRASH_ID,
             source: format!("first start, after sync {}", crash.after_sync),
-            stage: FaultTransition::Moment,
+            stage: FaultTransition::Instant,
             fault: InjectedFault::new("kill", "node", &[&self.plan.nodes[node].name]),
         };
         vec![record, FaultAction::World(WorldCommand::Kill { node })]

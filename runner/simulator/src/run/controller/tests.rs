@@ -298,7 +298,7 @@ fn a_clone_taken_mid_run_produces_the_same_outcome() {
     let (whole, report, outcome) = finish_run(begin.clone(), &run);
     // The comparison is meaningful only if the run has varied verdicts, faults and reboots.
     for verdict in [Verdict::Pass, Verdict::Fail] {
-        let judgements = outcome.judgements.iter();
+        let judgements = outcome.results.iter();
         let count = judgements.filter(|j| j.verdict == verdict).count();
         assert!(count > 3, "{count} {verdict:?}: {report}");
     }

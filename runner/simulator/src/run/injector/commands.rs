@@ -43,7 +43,7 @@ pub(super) struct OneShotCommand {
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommandResult {
     /// Whether the command exited with code 0.
-    pub well: bool,
+    pub succeeded: bool,
     /// The exit code, signal or start error, as the details of an assertion.
     pub details: Value,
 }
@@ -176,7 +176,7 @@ impl FaultInjector<'_> {
                 .end_action(action, ended.as_ref(), is_disturbed);
             self.dense.on_action_end(
                 action.fault,
-                ended.as_ref().is_some_and(|result| result.well),
+                ended.as_ref().is_some_and(|result| result.succeeded),
             );
         }
         if let Some(index) = command.suite {
@@ -256,7 +256,7 @@ impl OneShotCommand {
 
 /// The result of a command, or `None` if a fault killed it.
 fn command_result(report: &InitObservation) -> Option<CommandResult> {
-    let (well, details) = match report {
+    let (succeeded, details) = match report {
         InitObservation::Ended { by_fault: true, .. } => return None,
         InitObservation::Ended { status, .. } => match status {
             ProcessExitStatus::Code(code) => (*code == 0, json!({ "code": code })),
@@ -265,5 +265,5 @@ fn command_result(report: &InitObservation) -> Option<CommandResult> {
         InitObservation::NotStarted { reason, .. } => (false, json!({ "error": reason })),
         _ => return None,
     };
-    Some(CommandResult { well, details })
+    Some(CommandResult { succeeded, details })
 }

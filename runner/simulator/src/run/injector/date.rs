@@ -60,7 +60,7 @@ impl NodeControl<'_> {
         if had {
             // The guest's clock did not change, so restore the world's offset to match it.
             let moved_ns = status.date_offset_ns();
-            self.command_world(WorldCommand::MoveWall { node, moved_ns });
+            self.command_world(WorldCommand::SetDateOffset { node, moved_ns });
         }
     }
 
@@ -70,7 +70,7 @@ impl NodeControl<'_> {
         let (moved_ns, listens) = (status.date_offset_ns(), status.accepts_requests);
         // A booting node may have set its clock already, and must be notified later.
         status.date_is_stale |= up && !listens;
-        self.command_world(WorldCommand::MoveWall { node, moved_ns });
+        self.command_world(WorldCommand::SetDateOffset { node, moved_ns });
         if up && listens {
             self.send_fault_request(id, node, purpose, GuestAction::ClockFollow {});
         }

@@ -177,7 +177,7 @@ impl FaultInjector<'_> {
         // The record must precede the fault's commands, but only now is it known whether the fault
         // lasts.
         let stage = if instantaneous {
-            FaultTransition::Moment
+            FaultTransition::Instant
         } else {
             FaultTransition::Begin
         };
@@ -267,7 +267,7 @@ impl NodeControl<'_> {
         self.actions.push(FaultAction::Record {
             id,
             source: source.to_owned(),
-            stage: FaultTransition::LeftOut,
+            stage: FaultTransition::Skipped,
             fault,
         });
     }

@@ -142,12 +142,12 @@ pub enum FaultTransition {
     /// A fault with a duration starts.
     Begin,
     /// An instantaneous fault happens.
-    Moment,
+    Instant,
     /// A fault ends.
     End,
     /// A fault is skipped: the budget forbade it, it had no eligible target, or the tape suppressed
     /// it.
-    LeftOut,
+    Skipped,
     /// A target node did not apply the fault.
     WithoutEffect {
         /// Whether none of the targets applied it.

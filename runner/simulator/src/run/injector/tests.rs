@@ -207,7 +207,7 @@ fn random_partitions_cut_targets_from_all_nodes_or_from_each_other() {
         "random rate=\"3/s\" from=\"partition\" target=\"n1\"",
     );
     let left_out = |(_, action): &(u64, FaultAction)| {
-        let stage = FaultTransition::LeftOut;
+        let stage = FaultTransition::Skipped;
         matches!(action, FaultAction::Record { stage: is, .. } if *is == stage)
     };
     assert!(!play(&plan, 1).iter().any(left_out));
@@ -248,7 +248,7 @@ fn the_budget_limits_the_nodes_that_are_down() {
         matches!(
             action,
             FaultAction::Record {
-                stage: FaultTransition::LeftOut,
+                stage: FaultTransition::Skipped,
                 ..
             }
         )
@@ -330,7 +330,7 @@ fn drawn_faults_differ_by_seed_and_repeat_with_it() {
     for seed in 0..20 {
         for (_, action) in play(&plan, seed) {
             if let FaultAction::Record {
-                stage: FaultTransition::Begin | FaultTransition::Moment,
+                stage: FaultTransition::Begin | FaultTransition::Instant,
                 fault,
                 ..
             } = action
@@ -395,7 +395,7 @@ fn every_kind_has_the_same_name_in_scenario_plan_and_event() {
             .filter_map(|(at, action)| match action {
                 FaultAction::Record {
                     fault,
-                    stage: FaultTransition::Begin | FaultTransition::Moment,
+                    stage: FaultTransition::Begin | FaultTransition::Instant,
                     ..
                 } if at == 3 * S => Some(fault),
                 _ => None,
@@ -449,7 +449,7 @@ fn waiting_faults_are_skipped_when_the_quiet_period_begins() {
         let stage = matches!(
             action,
             FaultAction::Record {
-                stage: FaultTransition::LeftOut,
+                stage: FaultTransition::Skipped,
                 ..
             }
         );

@@ -53,7 +53,7 @@ impl FaultLog {
     /// Describes a violation together with the faults that preceded it.
     pub(crate) fn failure(&self, violation: &CheckResult) -> ObservedFailure {
         let at_ns = violation
-            .moment
+            .at
             .as_ref()
             .map_or(u64::MAX, |moment| moment.vtime_ns);
         let earlier = self
@@ -93,9 +93,9 @@ impl FaultLog {
         mut fault: InjectedFault,
     ) -> InjectedFault {
         let logged_stage = match stage {
-            FaultTransition::Begin | FaultTransition::Moment => FaultStage::Begin,
+            FaultTransition::Begin | FaultTransition::Instant => FaultStage::Begin,
             FaultTransition::End => FaultStage::End,
-            FaultTransition::LeftOut => FaultStage::LeftOut,
+            FaultTransition::Skipped => FaultStage::Skipped,
             FaultTransition::WithoutEffect { .. } => FaultStage::WithoutEffect,
         };
         if logged_stage == FaultStage::Begin {
@@ -116,8 +116,8 @@ impl FaultLog {
                     fault = fault.with("lasted_ns", now.saturating_sub(began));
                 }
             }
-            FaultTransition::Moment
-            | FaultTransition::LeftOut
+            FaultTransition::Instant
+            | FaultTransition::Skipped
             | FaultTransition::WithoutEffect { .. } => {}
         }
         fault.at_stage(logged_stage).with("source", source)
@@ -142,7 +142,7 @@ mod tests {
             };
             let begin = record(1_000_000_000, FaultTransition::Begin);
             let end = record(3_477_000_000, FaultTransition::End);
-            let left_out = record(5_000_000_000, FaultTransition::LeftOut);
+            let left_out = record(5_000_000_000, FaultTransition::Skipped);
             let what = match kind {
                 "action" | "exec" | "heal" | "restart" | "resume" => format!("{kind} on n1"),
                 _ => format!("{kind} fault on n1"),
@@ -159,7 +159,7 @@ mod tests {
     fn an_instantaneous_fault_has_no_end() {
         let mut log = FaultLog::default();
         let kill = InjectedFault::new("kill", "node", &["n1"]);
-        let logged = log.record(1, 1, FaultTransition::Moment, "at 1".to_owned(), kill);
+        let logged = log.record(1, 1, FaultTransition::Instant, "at 1".to_owned(), kill);
         assert_eq!(logged.summary(), "kill fault on n1");
         assert!(log.began.is_empty());
     }

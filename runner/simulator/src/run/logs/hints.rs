@@ -41,7 +41,7 @@ fn pattern(text: &str) -> Regex {
 
 /// Returns init's warnings and, for a run that did not pass, hints at the likely causes.
 pub(crate) fn console_hints(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
-    let mut verdicts = outcome.judgements.iter().map(|result| result.verdict);
+    let mut verdicts = outcome.results.iter().map(|result| result.verdict);
     let passed =
         outcome.end == RunEndReason::Complete && verdicts.all(|verdict| verdict == Verdict::Pass);
     let nodes = plan.nodes.iter().zip(&outcome.consoles);

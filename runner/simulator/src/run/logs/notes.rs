@@ -89,7 +89,7 @@ fn untested_stack_note(plan: &Plan, outcome: &RunOutcome) -> Option<String> {
         && !plan.guests.is_empty()
         && plan.guests.values().all(is_service)
         && outcome
-            .judgements
+            .results
             .iter()
             .all(|result| result.verdict == Verdict::Pass && is_built_in(result));
     is_untested.then(|| {
@@ -199,7 +199,7 @@ pub fn probe_failure(node: &str, events: &[RunEvent]) -> Option<Evidence> {
 /// Returns the run's results. If nodes failed to become ready, the `no-hang` failure gains their
 /// exit statuses and console tails.
 pub fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
-    let mut results = outcome.judgements.clone();
+    let mut results = outcome.results.clone();
     let hung = |j: &&mut CheckResult| j.kind == PropertyKind::NoHang && j.verdict == Verdict::Fail;
     let Some(result) = results.iter_mut().find(hung) else {
         return results;

@@ -210,7 +210,7 @@ pub const BUILT_IN_EVENTS: [&str; 8] = [
     InitEvent::ProcessEnded.name(),
     InitEvent::ProcessNotStarted.name(),
     InitEvent::ProcessStarted.name(),
-    InitEvent::Trouble.name(),
+    InitEvent::SetupError.name(),
 ];
 
 fn init_event(report: &InitObservation) -> Option<RunEventKind> {
@@ -235,7 +235,9 @@ fn init_event(report: &InitObservation) -> Option<RunEventKind> {
             InitEvent::ProcessNotStarted,
             serde_json::json!({ "process": process, "reason": reason }),
         ),
-        InitObservation::Trouble(text) => (InitEvent::Trouble, serde_json::json!({ "text": text })),
+        InitObservation::Error(text) => {
+            (InitEvent::SetupError, serde_json::json!({ "text": text }))
+        }
         InitObservation::NothingLeft => (InitEvent::NothingLeft, serde_json::Value::Null),
         InitObservation::AllEnded => (InitEvent::AllEnded, serde_json::Value::Null),
         InitObservation::Command { failure: None, .. } => return None,
@@ -275,17 +277,17 @@ fn node_event(change: &NodeChange) -> Option<RunEventKind> {
             NodeLifecycle::Exited,
             Some("the guest reset the machine".to_owned()),
         ),
-        NodeChange::Stuck { how } => (NodeLifecycle::Panicked, Some(describe_stuck(*how))),
+        NodeChange::Stuck { kind } => (NodeLifecycle::Panicked, Some(describe_stuck(*kind))),
         NodeChange::Unstuck => return None,
         NodeChange::TripleFault => (NodeLifecycle::Panicked, Some("triple fault".to_owned())),
-        NodeChange::Unimplemented { what } => (NodeLifecycle::Panicked, Some(what.clone())),
+        NodeChange::Unimplemented { feature } => (NodeLifecycle::Panicked, Some(feature.clone())),
     };
     Some(RunEventKind::Node { state, detail })
 }
 
 fn describe_stuck(how: StuckKind) -> String {
     match how {
-        StuckKind::HaltedForEver => "stuck: halted with no interrupt that could wake it".to_owned(),
+        StuckKind::HaltedForever => "stuck: halted with no interrupt that could wake it".to_owned(),
         StuckKind::InterruptsOff { vcpu, rip } => {
             format!("stuck: vCPU {vcpu} loops at {rip:#x} with interrupts off")
         }

@@ -117,7 +117,7 @@ impl StartupMonitor {
                 }
                 startup.ended.insert(process.clone(), message);
             }
-            InitObservation::Trouble(text) => startup.init_error = Some(text.clone()),
+            InitObservation::Error(text) => startup.init_error = Some(text.clone()),
             // A node without programs runs only its kernel, which may still print the ready signal.
             InitObservation::NothingLeft if startup.has_programs => {
                 let why = startup.no_process_reason();

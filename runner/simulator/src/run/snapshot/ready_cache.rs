@@ -95,7 +95,7 @@ pub(crate) fn run_cached(
         match resume_run(setup(world), run.into_log(), observer) {
             // A changed property would have ended the run before the snapshot, so run from
             // power-on.
-            Err(RunError::OtherCourse) => {}
+            Err(RunError::OtherPlan) => {}
             ended => return ended,
         }
     }

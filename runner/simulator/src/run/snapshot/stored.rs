@@ -153,7 +153,7 @@ impl Simulation<'_> {
                     .next_fault_ns()
                     .is_some_and(|due| due < now.as_nanos());
                 if skips_fault || self.controller.end_reason().is_some() {
-                    return Err(RunError::OtherCourse);
+                    return Err(RunError::OtherPlan);
                 }
             }
             self.controller.on_traps(traps);
@@ -187,7 +187,7 @@ pub(crate) fn run_to_snapshot(
             .and_then(|batches| batches.last());
         logged_bytes += last.map_or(0, EventBatch::approximate_bytes);
         if logged_bytes > MAX_BATCH_BYTES {
-            return Err(RunError::TooMuch);
+            return Err(RunError::OutputTooLarge);
         }
         if simulation.now() >= request.at_ns {
             let stored = simulation.store(captures)?;

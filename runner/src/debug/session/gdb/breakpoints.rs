@@ -43,7 +43,7 @@ impl GdbTarget<'_, '_> {
             })
         });
         BreakpointSet {
-            what: points,
+            addresses: points,
             counts: Some(filter),
         }
     }

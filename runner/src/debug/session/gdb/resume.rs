@@ -85,7 +85,7 @@ impl GdbTarget<'_, '_> {
         let (addresses, watches): (Vec<_>, Vec<_>) = pieces.unzip();
         let (points, mut is_interrupted) = (self.stop_points(also), false);
         let timeline = &mut self.session.timeline;
-        let found = match points.what == WatchSet::default() && watches.is_empty() {
+        let found = match points.addresses == WatchSet::default() && watches.is_empty() {
             true => None,
             false => timeline.find_stop(self.node, &points, &watches, forward, &mut || {
                 is_interrupted = is_interrupted || !keep_running();

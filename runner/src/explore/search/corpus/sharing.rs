@@ -68,7 +68,7 @@ impl Corpus {
         first_node: TreeNodeId,
     ) -> (BranchSummary, Vec<SharedEntry>) {
         let hit = |edge: &u32| EdgeHit {
-            way: *edge,
+            edge: *edge,
             times: 1 << self.edges[edge],
         };
         let edges = self
@@ -79,7 +79,7 @@ impl Corpus {
             coverage: edges.map(|(edge, _)| hit(edge)).collect(),
             ..BranchSummary::default()
         };
-        coverage.sights.outcomes = &self.outcomes - &mark.outcomes;
+        coverage.observed.outcomes = &self.outcomes - &mark.outcomes;
         let cells = self.cells.iter().map(|(cell, elite)| {
             (
                 elite,
@@ -123,14 +123,14 @@ impl Corpus {
         let summary = BranchSummary {
             at_ns: elite.at_ns,
             faults: elite.faults,
-            sights: elite.observed.clone(),
+            observed: elite.observed.clone(),
             coverage: Vec::from_iter(*edge),
             ..BranchSummary::default()
         };
         let mut novelty = self.record_coverage(&summary);
         let node = self.offer(&summary, &mut novelty, left, add);
         // The offer has counted one visit.
-        if let Some(known) = self.cells.get_mut(&self.mapper.cell(&summary.sights)) {
+        if let Some(known) = self.cells.get_mut(&self.mapper.cell(&summary.observed)) {
             known.visits = (known.visits + elite.visits).saturating_sub(1);
         }
         node.map(|_| novelty)

@@ -73,7 +73,7 @@ impl SearchStage for ForkStage {
 
     fn owns(&self, branch: &PlannedBranch) -> bool {
         branch.technique.is_none()
-            && branch.arm == self.strategy
+            && branch.strategy == self.strategy
             && branch.long_run.is_some() == self.is_long
     }
 }
@@ -139,7 +139,7 @@ impl Search {
         let fresh = self
             .planned
             .iter()
-            .filter(|branch| branch.arm == Strategy::Fresh);
+            .filter(|branch| branch.strategy == Strategy::Fresh);
         fresh
             .map(|branch| branch.from)
             .filter(|at| self.tree.get(*at).depth < self.settings.depth)
@@ -160,7 +160,7 @@ impl Search {
             (_, None) => 1,
         };
         let busy_ns = self.portfolio.busy_stretch_ns;
-        let length_ns = factor.saturating_mul(busy_ns.unwrap_or(self.settings.stretch_ns));
+        let length_ns = factor.saturating_mul(busy_ns.unwrap_or(self.settings.min_branch_ns));
         let until = self.tree.get(from).at_ns.saturating_add(length_ns);
         // A short branch is only continued with another tape, so it may end off the grid.
         let until = match busy_ns.is_some() && long_run.is_none() {
@@ -171,7 +171,7 @@ impl Search {
             from,
             tape,
             until_ns: until.min(self.settings.end_ns),
-            arm: strategy,
+            strategy,
             long_run,
             technique: None,
             probes: 0,

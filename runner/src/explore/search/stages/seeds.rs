@@ -90,7 +90,7 @@ impl Search {
             from: ROOT,
             tape: self.tree.get(ROOT).tape.clone(),
             until_ns: self.settings.end_ns,
-            arm: Strategy::Everything,
+            strategy: Strategy::Everything,
             long_run: None,
             technique: Some(technique.to_owned()),
             probes: 0,

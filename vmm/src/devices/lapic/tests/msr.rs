@@ -108,7 +108,7 @@ fn x2apic_icr_is_one_register_with_a_wide_destination() {
         [
             DeviceEffect::Ipi(fixed(0x40, field)),
             DeviceEffect::Ipi(fixed(0x41, IpiDestination::All)),
-            DeviceEffect::Ipi(fixed(0x42, IpiDestination::Oneself(0))),
+            DeviceEffect::Ipi(fixed(0x42, IpiDestination::Sender(0))),
         ]
     );
     assert_eq!(lapic.read_msr(0x830, START), Some(0xffff_ffff_0000_0041));

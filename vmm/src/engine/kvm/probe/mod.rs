@@ -24,7 +24,7 @@ fn answer(
     ProbeResult {
         grade,
         measured,
-        means: means.to_owned(),
+        consequence: means.to_owned(),
         blocks: blocks.to_vec(),
     }
 }

@@ -61,7 +61,7 @@ fn attempt() -> Result<(), KvmHostError> {
         return Ok(());
     }
     Err(KvmHostError::Processor {
-        what: format!("AVX2 (probe result: {outcome}, sum {sum}, register {kept:x?})"),
+        missing: format!("AVX2 (probe result: {outcome}, sum {sum}, register {kept:x?})"),
     })
 }
 
@@ -72,8 +72,8 @@ pub(super) fn avx2() -> ProbeResult {
             "a kernel enables it, user mode uses it, and its registers can be saved",
             "`boot --avx2` enables it for guests",
         ),
-        Err(KvmHostError::Processor { what }) => limited(
-            format!("lacks {what}"),
+        Err(KvmHostError::Processor { missing }) => limited(
+            format!("lacks {missing}"),
             "`boot --avx2` is refused; guests get SSE4.2",
         ),
         Err(error) => error.into(),

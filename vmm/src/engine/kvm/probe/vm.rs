@@ -116,14 +116,14 @@ impl From<KvmHostError> for ProbeResult {
         Self {
             grade: ProbeGrade::Unknown,
             measured: error.to_string(),
-            means: "the probe could not run".to_owned(),
+            consequence: "the probe could not run".to_owned(),
             blocks: vec![BlockedFeature::Determinism],
         }
     }
 }
 
-fn failed(what: &'static str) -> impl FnOnce(String) -> KvmHostError {
-    move |why| KvmHostError::Call { what, why }
+fn failed(action: &'static str) -> impl FnOnce(String) -> KvmHostError {
+    move |why| KvmHostError::Call { action, why }
 }
 
 impl ProbeVm {
@@ -148,7 +148,7 @@ impl ProbeVm {
         change: impl Fn(&mut kvm_cpuid_entry2),
     ) -> Result<Self, KvmHostError> {
         let mut ram = GuestRam::new(16 << 20).map_err(|error| KvmHostError::Call {
-            what: "allocate guest RAM",
+            action: "allocate guest RAM",
             why: error.to_string(),
         })?;
         for (at, bytes) in tables() {

@@ -87,7 +87,7 @@ fn restore_block_state(cpu: &mut Cpu, bailout: &TraceBailout) {
             .or_default();
         *count = count.saturating_add(1);
         if *count == threshold {
-            jit.counts.traces_mended += 1;
+            jit.counts.traces_rebuilt += 1;
             let store = jit.store().clone();
             let mut inner = store.inner();
             inner

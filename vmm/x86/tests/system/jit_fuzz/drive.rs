@@ -177,9 +177,9 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> FuzzStats {
         stats.blocks_adopted += counts.adopted;
         stats.pages_bound += counts.bound;
         stats.pages_unbound += counts.unbound;
-        stats.stores_forgotten += counts.starts_over;
+        stats.stores_forgotten += counts.store_flushes;
         stats.foreign_returns += counts.foreign_returns;
-        stats.code_entries_cleared += counts.shortcuts_forgotten;
+        stats.code_entries_cleared += counts.fast_entries_cleared;
     }
     stats
 }

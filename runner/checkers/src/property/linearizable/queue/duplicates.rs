@@ -64,7 +64,7 @@ fn shrink(ops: &[QueueOp], time: u64) -> (Vec<QueueOp>, bool) {
 /// The group that an operation is removed with while shrinking: all operations on its value, or
 /// just itself for an empty dequeue.
 fn removal_unit(op: &QueueOp) -> Option<(Option<u32>, usize)> {
-    match op.what {
+    match op.action {
         QueueAction::Enqueue { value, .. } | QueueAction::Dequeue { got: Some(value) } => {
             Some((Some(value), 0))
         }
@@ -157,7 +157,7 @@ fn extend(
             let Some(at) = at.filter(|_| done & (1 << slot) == 0) else {
                 continue;
             };
-            let Some(queue) = apply(&ops[at].what, &queue) else {
+            let Some(queue) = apply(&ops[at].action, &queue) else {
                 continue;
             };
             let next = (queue, done | (1 << slot));

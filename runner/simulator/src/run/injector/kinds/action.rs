@@ -179,7 +179,7 @@ impl NodeControl<'_> {
         is_disturbed: bool,
     ) {
         let why = match result {
-            Some(result) if result.well => {
+            Some(result) if result.succeeded => {
                 return self.ledger.count_action(&action.source, &action.id, true);
             }
             Some(result) => result.details["error"]

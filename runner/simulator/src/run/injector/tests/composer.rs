@@ -24,7 +24,7 @@ fn runs(actions: &[FaultAction]) -> Vec<(usize, u64, String)> {
 
 fn verdicts(actions: &[FaultAction]) -> Vec<bool> {
     let verdict = |action: &FaultAction| match action {
-        FaultAction::Assert { ended, .. } => Some(ended.as_ref()?.well),
+        FaultAction::Assert { ended, .. } => Some(ended.as_ref()?.succeeded),
         _ => None,
     };
     actions.iter().filter_map(verdict).collect()

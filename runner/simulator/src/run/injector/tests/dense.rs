@@ -27,7 +27,7 @@ fn faults_of_run(
                 injector.on_init_listening(at, node);
             }
             if let FaultAction::Record { stage, fault, .. } = action
-                && matches!(stage, FaultTransition::Begin | FaultTransition::Moment)
+                && matches!(stage, FaultTransition::Begin | FaultTransition::Instant)
             {
                 begun.push((at, fault));
             }

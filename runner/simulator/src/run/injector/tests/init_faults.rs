@@ -5,7 +5,7 @@ use super::*;
 /// The offsets that the world is given for n1's real-time clock, with their times.
 fn date_offsets(actions: &[(u64, FaultAction)]) -> Vec<(u64, i64)> {
     let moved = |(at, command): (u64, WorldCommand)| match command {
-        WorldCommand::MoveWall { node: 0, moved_ns } => Some((at, moved_ns)),
+        WorldCommand::SetDateOffset { node: 0, moved_ns } => Some((at, moved_ns)),
         _ => None,
     };
     commands(actions).into_iter().filter_map(moved).collect()

@@ -11,7 +11,7 @@ fn plan_beside(blocks: &str, faults: &str) -> Plan {
 fn begun(actions: impl IntoIterator<Item = FaultAction>) -> Vec<String> {
     let text = |action| match action {
         FaultAction::Record {
-            stage: FaultTransition::Begin | FaultTransition::Moment,
+            stage: FaultTransition::Begin | FaultTransition::Instant,
             fault,
             ..
         } => Some(fault_to_kdl(&fault)),

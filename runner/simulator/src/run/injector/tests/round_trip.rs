@@ -23,7 +23,7 @@ fn normalized_commands(actions: &[(u64, FaultAction)]) -> Vec<String> {
 fn rendered_faults(actions: &[(u64, FaultAction)]) -> Vec<String> {
     let lines = actions.iter().filter_map(|(at, action)| match action {
         FaultAction::Record {
-            stage: FaultTransition::Begin | FaultTransition::Moment,
+            stage: FaultTransition::Begin | FaultTransition::Instant,
             fault,
             ..
         } => Some(format!(

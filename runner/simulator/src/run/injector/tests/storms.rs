@@ -19,7 +19,7 @@ fn faults(plan: &Plan, seed: u64, storms: bool) -> Vec<(u64, FaultEvent)> {
     assert!(max_nodes_down(&actions) <= 1, "the budget holds");
     let begun = actions.into_iter().filter_map(|(at, action)| match action {
         FaultAction::Record {
-            stage: FaultTransition::Begin | FaultTransition::Moment,
+            stage: FaultTransition::Begin | FaultTransition::Instant,
             fault,
             ..
         } => Some((at, fault)),

@@ -93,7 +93,7 @@ fn calm_runs_keep_only_actions_and_the_faults_at_fixed_times() {
         tape.set_hints(hints);
         let actions = play_with_tape(&plan, &tape);
         let started =
-            [FaultTransition::Begin, FaultTransition::Moment].map(|it| records(&actions, it));
+            [FaultTransition::Begin, FaultTransition::Instant].map(|it| records(&actions, it));
         let started = started.into_iter().flatten();
         std::collections::BTreeSet::from_iter(started.map(|(_, fault)| fault.name.clone()))
     };

@@ -87,7 +87,7 @@ fn a_node_whose_programs_did_not_start_says_why() {
     all.on_init_report(
         1,
         1,
-        &InitObservation::Trouble("no program is started without its disk".to_owned()),
+        &InitObservation::Error("no program is started without its disk".to_owned()),
     );
     all.on_init_report(1, 1, &InitObservation::NothingLeft);
     let why = all.failed_nodes(&[1]).remove(0).why;
@@ -144,7 +144,7 @@ fn programs_that_fail_to_start_after_a_restart_are_inconclusive() {
     all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
     assert_eq!(all.check_starts(&[]), None);
     all.on_start(0);
-    all.on_init_report(0, SECOND, &InitObservation::Trouble("no disk".to_owned()));
+    all.on_init_report(0, SECOND, &InitObservation::Error("no disk".to_owned()));
     all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
     assert!(all.check_starts(&[]).unwrap().reason.contains("no disk"));
     all.on_start(0);
