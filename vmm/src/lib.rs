@@ -1,5 +1,7 @@
 //! A deterministic x86-64 virtual machine monitor, and a simulated cluster of its machines.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! A run is a pure function of its configuration, its [`Tape`](tape::Tape) (the seed plus overrides)
 //! and the commands that the caller issues. Guests see only virtual time and values from the tape,
 //! never the host's clock, randomness or CPU identity. The optional KVM engine is the exception, and

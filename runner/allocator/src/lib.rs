@@ -1,5 +1,7 @@
 //! Installs chaosrun's allocator in the program that links this crate. The allocator's entry points are
 //! compiled where it is installed, and the `chaosrun` binary is not optimized.
+//!
+//! This crate is internal to chaosrun, and can change in any commit.
 
 use chaosrun_simulator::allocator::{self, ReserveAllocator};
 

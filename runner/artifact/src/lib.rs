@@ -2,6 +2,8 @@
 //! and disk images. Each artifact is fetched or built once, cached by its content hash, and verified
 //! before use. The same plan and artifacts always give the same node images.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! | entry point | purpose |
 //! |---|---|
 //! | [`ArtifactStore`] | opens the user's cache; fetches and builds kernels by name |

@@ -1,7 +1,7 @@
 //! chaosrun's property checkers. They see every event of a run, and are a crate of their own so that they can
 //! be optimized without the report writers.
 //!
-//! Use them through the crate `chaosrun-judge` or `chaosrun`, which re-export them.
+//! This crate is internal to chaosrun, and can change in any commit.
 
 pub mod property;
 

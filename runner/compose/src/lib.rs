@@ -1,5 +1,7 @@
 //! Reads Compose files and translates them to scenario declarations.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! Each file is parsed (`yaml`), interpolated (`variables`) and rewritten to the long syntax (`canonical`).
 //! The files are then merged (`project`, `include`), and their keys are checked (`keys`). Each service
 //! becomes a guest (`guest`) on one or more nodes (`placement`, `stack`, `names`, `storage`). The scenario

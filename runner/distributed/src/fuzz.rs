@@ -1,4 +1,4 @@
-//! Entry points for the `chaosrun-fuzz` package. They are not a stable interface.
+//! Entry points for the `chaosrun-fuzz` package.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Runs opaque deterministic jobs on many hosts through NATS JetStream.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! A [`Coordinator`] submits jobs and a [`WorkerClient`] leases them. Both have a blocking API and a
 //! background thread that owns the connection. The coordinator's memory is the only authoritative state, so
 //! the server may lose anything at any time. `docs/design/transport.md` describes the protocol.

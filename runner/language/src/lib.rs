@@ -1,6 +1,8 @@
 //! The scenario language: parsing KDL and TOML scenarios, compiling them into plans, and generating
 //! the schemas of both.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! A *scenario* is the text that a person writes. A *plan* is its resolved form, with explicit
 //! defaults and with files identified by content hash. This crate never starts a machine, and it
 //! learns the hashes of files through [`plan::ArtifactResolver`].

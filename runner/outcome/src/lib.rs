@@ -1,5 +1,5 @@
 //! The data model of chaosrun's results, which its checkers produce and its report writers render.
 //!
-//! Use it through the crate `chaosrun-judge` or `chaosrun`, which re-export it.
+//! This crate is internal to chaosrun, and can change in any commit.
 
 pub mod outcome;

@@ -1,5 +1,7 @@
 //! Confines the whole process before it executes guest code. docs/SECURITY.md has the threat model.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! [`enter`] restricts files and ports with Landlock, and system calls with seccomp. The [`exporter`] is a
 //! process outside the sandbox that writes the few files that the user has named.
 

@@ -1,7 +1,7 @@
 //! The part of chaosrun that works while guests run: the run loop, the fault injector and the executor.
 //! It is a crate of its own so that it can be optimized without the rest.
 //!
-//! Use these modules through the crate `chaosrun`, which re-exports them.
+//! This crate is internal to chaosrun, and can change in any commit.
 
 pub mod allocator;
 pub mod atomic_file;

@@ -1,4 +1,4 @@
-//! Entry points for the `chaosrun-fuzz` package. They are not a stable interface.
+//! Entry points for the `chaosrun-fuzz` package.
 //!
 //! Jobs and results are passed as JSON, and framed and compressed here as they are between hosts.
 

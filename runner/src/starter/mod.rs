@@ -103,7 +103,7 @@ pub(crate) fn write_in(dir: &Path, language: StarterLanguage) -> Result<String, 
     };
     if !is_free {
         let dir = dir.to_owned();
-        return Err(StarterError::Exists { dir: dir });
+        return Err(StarterError::Exists { dir });
     }
     for (path, text) in servers::files(&name, language).unwrap_or_else(|| files(&name)) {
         let path = dir.join(path);

@@ -1,5 +1,7 @@
 //! The probability type shared by the scenario language and the VMM.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! [`Chance`] is an exact fraction between 0 and 1. It has its own crate because
 //! `chaosrun-language` and `chaosrun-vmm` both need it, and neither may depend on the other.
 //!

@@ -1,5 +1,7 @@
 //! Tracing of the host's KVM with eBPF, for any x86-64 VMM.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! [`record`] writes the KVM tracepoints that one process hits to a file. A [`KvmTraceReader`] streams that
 //! file to [`compare`], [`KvmTraceStats`] or [`export_perfetto`], none of which needs privileges.
 //! docs/KVM.md describes the commands and the file format.

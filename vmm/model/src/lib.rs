@@ -1,10 +1,10 @@
 //! The differences between machine models, as one table of named rules.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! A machine model is a numbered version of all behavior that affects a run and is not in its plan. A
 //! released model never changes, so a change of behavior is a new [`ModelRule`] of the newest model. Code
 //! asks whether a model has a rule, and never compares model numbers.
-//!
-//! This crate is not a stable interface.
 
 mod rules;
 

@@ -1,5 +1,7 @@
 //! A deterministic software x86-64 CPU: decoder, interpreter, JIT and MMU.
 //!
+//! This crate is internal to chaosrun, and can change in any commit.
+//!
 //! A [`Cpu`] has no clock, host identity or randomness of its own, so its behavior depends only on
 //! its inputs. [`Cpu::run`] executes an exact number of instructions, or returns earlier with a
 //! [`CpuExit`]. It needs:

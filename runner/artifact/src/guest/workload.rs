@@ -51,7 +51,7 @@ impl ClientBuild {
     }
 }
 
-/// The executable for `client` without TLS. It is public only for benchmarks, and is not a stable interface.
+/// The executable for `client` without TLS. It is public for benchmarks.
 pub fn program(
     store: &ArtifactStore,
     client: WorkloadClient,
