@@ -1,5 +1,8 @@
 //! The table of rules. The comments are also the list in docs/COMPATIBILITY.md, so their links are
 //! relative to that page.
+//!
+//! From model 5 on, rules are only for the machine and init. A new key of the language needs no rule: its
+//! entry in the vocabulary names the model that it needs.
 
 macro_rules! rules {
     ($(model $model:literal { $($(#[doc = $line:literal])+ $rule:ident,)* })*) => {
@@ -54,11 +57,6 @@ rules! {
         /// Images run as [containers](COMPOSE.md#images), with shared volumes, a start order, upgrades and
         /// [Antithesis's library](SDK.md#antithesis). In model 1, an image is only a root file system.
         Containers,
-        /// There are [faults at system calls](CALLS.md) and on connections, crash states, `vary`, and the
-        /// sequences and probes of searches.
-        AimedFaults,
-        /// There are [workloads](WORKLOADS.md).
-        Workloads,
     }
     model 3 {
         /// Every `random` block keeps its rate after a fork or `ready seed`. In older models, one whose first
@@ -81,12 +79,6 @@ rules! {
         LikeliestProbeFirst,
         /// Probes and sequences restart a lone node at once.
         InstantLoneRestart,
-        /// A `fork` can start the quiet period early, or leave out disruptions.
-        ShortAndCalmForks,
-        /// A fault can follow an `edge` of a program.
-        EdgeTriggers,
-        /// A `start` block can crash a node's first start, or add vCPUs.
-        StartChanges,
         /// The [calls](CALLS.md#calls) `read`, `create`, `openat2`, `execveat`, `copy_file_range`, `splice`,
         /// `link` and `rmdir`, the flags of `pwritev2` and the file of an `msync` are traced. Only a trigger
         /// can fail an unlock.
@@ -97,14 +89,10 @@ rules! {
         NoRandomInterruptions,
         /// A [failed sync](CALLS.md#errors) drops its pages.
         LossyFailedSyncs,
-        /// There are short writes, `holes`, `write-back`, and a disk's `options` and `sector-size`.
-        StorageOptions,
-        /// There are [crash tests](CRASH-TEST.md), and findings show what a crash lost.
+        /// Findings show what a crash lost.
         CrashTests,
-        /// There are [actions and settings](WORKLOADS.md#actions), and `wait-aof`.
-        Maintenance,
-        /// The checks of `cas-register`, `bank` and `lock`, a request's `error`, and the level of MySQL's
-        /// `repeatable-read` are as [documented](WORKLOADS.md).
+        /// The checks of `cas-register`, `bank` and `lock`, and the level of MySQL's `repeatable-read`, are
+        /// as [documented](WORKLOADS.md).
         StricterWorkloads,
         /// Faults on `all` or `any` spare the machine of Maelstrom's clients.
         SparedMaelstromClients,
@@ -122,7 +110,7 @@ rules! {
         /// The CPUID of KVM guests hides XSAVEC, which some hosts lack, and XSAVEOPT, whose writes depend on
         /// the host's interrupts.
         HiddenXsaveVariants,
-        /// There are [`load` and `check`](LOADS-AND-CHECKS.md).
+        /// A Compose file's `x-chaosrun` can have [`load` and `check`](LOADS-AND-CHECKS.md).
         LoadsAndChecks,
         /// A Compose service can have replicas.
         ServiceReplicas,
@@ -168,13 +156,14 @@ rules! {
         /// With service checks, a server without a health check must listen again after a fault. Faults wait
         /// until a job that is restarted on failure has succeeded.
         ServicesWithoutProbes,
-        /// `faults` may have `dense`, and forks `dense` and `bursts`.
+        /// A stack with checks or test commands gets [dense timelines](design/search.md#dense-timelines) of
+        /// its own kind.
         DenseTimelines,
         /// The faults of `random` spare a node that has not yet mounted its disks after a restart.
         SparedBoots,
         /// A probe does not crash a node where that leaves the same state as a crash before its next call.
         MergedCrashPoints,
-        /// Scenarios may have `tolerates`, roles, steps, spare nodes, and the faults that go with them.
+        /// Faults can aim at the roles that a workload reports, and workloads learn of outages.
         Tolerances,
         /// Drawn partitions may be partial, and drawn restarts of processes graceful. A `random` block
         /// without `for` allows faults that last until the system reacts.
@@ -194,8 +183,6 @@ rules! {
         ClientSites,
         /// The default search of a Compose stack has twelve timelines instead of 24.
         LongStackTimelines,
-        /// There is a `kafka` client, clients can use TLS, and `redis` follows the redirects of a cluster.
-        KafkaAndTls,
         /// `root "auto"` also uses a disk for a smaller tree that would not fit in the node's memory.
         FittingTrees,
     }
@@ -258,6 +245,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "A workload can write at full speed during a fault, and probe its servers during an outage. init can \
          change the addresses of nodes.",
+    ),
+    (
+        4,
+        "Clients can use TLS, and `redis` follows the redirects of a cluster.",
     ),
     (4, "Health checks that take long run less often."),
     (

@@ -50,7 +50,7 @@ fn the_list_in_the_manual_is_up_to_date() {
 #[test]
 fn a_rule_applies_from_its_model_on() {
     let applies = |rule: ModelRule| [1, 2, 3, 4].map(|model| rule.applies_to(model));
-    assert_eq!(applies(ModelRule::Workloads), [false, true, true, true]);
+    assert_eq!(applies(ModelRule::Containers), [false, true, true, true]);
     assert_eq!(applies(ModelRule::CrashTests), [false, false, true, true]);
 }
 

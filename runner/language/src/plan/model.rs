@@ -19,6 +19,7 @@ use super::fault::FaultPlan;
 use super::kernel::{DebianKernel, KernelName};
 use super::property::{PropertyCheck, PropertySpec};
 use super::suite::SuiteCommand;
+use crate::scenario::vocab::KeyDef;
 
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{
@@ -94,6 +95,12 @@ impl Plan {
     #[must_use]
     pub const fn has(&self, rule: ModelRule) -> bool {
         rule.applies_to(self.model)
+    }
+
+    /// Whether a scenario of the plan's machine model may use a key.
+    #[must_use]
+    pub const fn allows(&self, key: &KeyDef) -> bool {
+        key.since <= self.model
     }
 
     /// The nodes, without those that run `load` and `check` commands or store shared volumes.

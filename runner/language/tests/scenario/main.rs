@@ -9,6 +9,7 @@ mod golden;
 mod kdl;
 mod keys;
 mod misleading;
+mod models;
 mod promises;
 mod random;
 mod reference;

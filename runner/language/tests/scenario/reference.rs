@@ -169,12 +169,17 @@ fn reference() -> String {
         // Triggers share the list of faults, and each fault kind has its own section.
         let _ = writeln!(out, "\n## `{}`\n\n{}\n", section.name, wrapped(section.doc));
         arguments(&mut out, section);
-        let _ = writeln!(
-            out,
-            "| key | value | default | meaning |\n|---|---|---|---|"
-        );
+        let has_since = section.keys().any(|key| !since(key).is_empty());
+        out += match has_since {
+            true => "| key | value | default | meaning | since model |\n|---|---|---|---|---|\n",
+            false => "| key | value | default | meaning |\n|---|---|---|---|\n",
+        };
         for key in section.keys() {
             row(&mut out, key);
+            if has_since {
+                let _ = write!(out, " {} |", since(key));
+            }
+            out.push('\n');
         }
         for (name, text) in &all {
             let stem = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
@@ -218,6 +223,13 @@ fn arguments(out: &mut String, section: &SectionDef) {
     );
 }
 
+/// The machine models that a key and its values need.
+fn since(key: &KeyDef) -> String {
+    let own = (key.since > 1).then(|| key.since.to_string());
+    let values = (key.values_since.iter()).map(|(value, model)| format!("`{value}`: {model}"));
+    Vec::from_iter(own.into_iter().chain(values)).join(", ")
+}
+
 fn row(out: &mut String, key: &KeyDef) {
     let value = match key.kind {
         ValueType::Choice(words) | ValueType::Choices(words) => words
@@ -242,7 +254,7 @@ fn row(out: &mut String, key: &KeyDef) {
         (_, "") => String::new(),
         (_, text) => format!("`{text}`"),
     };
-    let _ = writeln!(
+    let _ = write!(
         out,
         "| `{}` | {value}{many} | {default} | {} |",
         key.name,

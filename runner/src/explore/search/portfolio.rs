@@ -120,19 +120,19 @@ fn has_faults(plan: &Plan) -> bool {
 
 /// Whether the search may inject faults of its own.
 fn adds_faults(plan: &Plan, explore: &ExploreSpec) -> bool {
-    plan.has(ModelRule::AimedFaults)
+    plan.allows(&vocab::FORK_PROBE)
         && matches!(explore.mode, ExploreMode::Hybrid | ExploreMode::Faults)
 }
 
-/// Whether the machine model has the mechanism that a technique uses. Otherwise the technique's findings
+/// Whether the machine model allows the keys that a technique needs. Otherwise the technique's findings
 /// could not be written as scenarios. The model has no other say in what a search chooses.
 fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
     match technique {
-        SearchTechnique::Edges => plan.has(ModelRule::EdgeTriggers),
-        SearchTechnique::FirstStart => plan.has(ModelRule::StartChanges),
-        SearchTechnique::Calm => plan.has(ModelRule::ShortAndCalmForks),
+        SearchTechnique::Edges => plan.allows(&vocab::AFTER_EDGE),
+        SearchTechnique::FirstStart => plan.allows(&vocab::SCENARIO_START),
+        SearchTechnique::Calm => plan.allows(&vocab::FORK_CALM),
         SearchTechnique::Lag => allows_lag(plan) && ShortTimelines::for_plan(plan).is_some(),
-        SearchTechnique::Dense => plan.has(ModelRule::DenseTimelines) && allows_dense_faults(plan),
+        SearchTechnique::Dense => plan.allows(&vocab::FORK_DENSE) && allows_dense_faults(plan),
         _ => true,
     }
 }
@@ -273,7 +273,8 @@ impl Portfolio {
             short: ShortTimelines::for_plan(plan),
             filters: explore.sites.clone(),
             start_crashes,
-            adds_vcpus: plan.has(ModelRule::StartChanges) && !plan.single_vcpu_servers().is_empty(),
+            adds_vcpus: plan.allows(&vocab::SCENARIO_START)
+                && !plan.single_vcpu_servers().is_empty(),
             downtime_ns: least_downtime_ns(plan),
             is_single_node: restarts_at_once(plan),
             awaits_goal,

@@ -51,7 +51,7 @@ impl ShortTimelines {
         let servers =
             servers.or_else(|| plan.has_checks().then(|| plan.selectable_nodes().len()))?;
         let mut faults = plan.faults.schedule.iter().flat_map(|block| &block.faults);
-        let is_suitable = plan.has(ModelRule::ShortAndCalmForks)
+        let is_suitable = plan.allows(&vocab::FORK_QUIET_AFTER)
             && plan.faults.quiet_from_ns < plan.run.duration_ns
             && plan.guests.values().all(|guest| guest.tests.is_none())
             && !plan

@@ -1,11 +1,23 @@
 //! Rule: code asks for a named rule of `vmm/model`, and never compares a machine model with a number. Every
-//! rule of that table is asked for somewhere.
+//! rule of that table is asked for somewhere, and from model 5 on only by the machine and the host's side of
+//! init.
 
 use crate::Finding;
-use crate::sources::Sources;
+use crate::sources::{File, Sources};
 use crate::tokens::{Tree, levels, without_tests};
 
 const TABLE: &str = "vmm/model/src/rules.rs";
+
+/// The last model with rules for compiling scenarios, for choosing faults and for checking runs.
+const LAST_MODEL_OF_ALL_CODE: u32 = 4;
+
+/// The code that may ask for the rules of later models.
+const MACHINE_AND_INIT: &[&str] = &[
+    "vmm/",
+    "runner/artifact/src/",
+    "runner/simulator/src/",
+    "runner/src/boot/",
+];
 
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -27,19 +39,39 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         .get(TABLE)
         .into_iter()
         .flat_map(|file| file.text.lines().zip(1..));
+    let mut model = 0;
     for (text, line) in lines {
+        if let ["model", number, ..] = Vec::from_iter(text.split_whitespace())[..] {
+            model = number.parse().unwrap_or(u32::MAX);
+        }
         let rule = text.trim().strip_suffix(',').unwrap_or_default();
-        let is_rule =
-            rule.starts_with(char::is_uppercase) && rule.chars().all(char::is_alphanumeric);
-        if is_rule && !code().any(|file| file.text.contains(&format!("ModelRule::{rule}"))) {
+        if !rule.starts_with(char::is_uppercase) || !rule.chars().all(char::is_alphanumeric) {
+            continue;
+        }
+        let mut report = |advice: String| {
             found.push(Finding {
                 rule: "machine_models",
                 path: TABLE.to_owned(),
                 line,
                 what: rule.to_owned(),
-                advice: "no code asks for this rule; list a change of guest programs as such"
-                    .to_owned(),
+                advice,
             });
+        };
+        let name = format!("ModelRule::{rule}");
+        let users = Vec::from_iter(code().filter(|file| file.text.contains(&name)));
+        if users.is_empty() {
+            report(
+                "no code asks for this rule; list a change of guest programs as such".to_owned(),
+            );
+        }
+        for File { path, .. } in users {
+            if model > LAST_MODEL_OF_ALL_CODE
+                && !MACHINE_AND_INIT.iter().any(|it| path.starts_with(it))
+            {
+                report(format!(
+                    "{path} is neither machine nor init, so change it without a rule"
+                ));
+            }
         }
     }
     found
@@ -212,5 +244,25 @@ mod tests {
             Vec::from_iter(found.iter().map(|finding| &*finding.what)),
             ["Unused"]
         );
+    }
+
+    #[test]
+    fn only_the_machine_and_init_ask_for_the_rules_of_new_models() {
+        let table = "rules! {
+model 4 {
+Old,
+}
+model 5 {
+New,
+} }";
+        let code = "fn a() { b.has(ModelRule::Old) && b.has(ModelRule::New) }";
+        let refused = |path| {
+            let found = findings(&Sources::sample(&[(TABLE, table), (path, code)]));
+            Vec::from_iter(found.into_iter().map(|finding| finding.what))
+        };
+        assert!(refused("vmm/src/a.rs").is_empty());
+        for path in ["runner/language/src/a.rs", "runner/src/explore/a.rs"] {
+            assert_eq!(refused(path), ["New"], "{path}");
+        }
     }
 }

@@ -5,7 +5,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FaultScope, FaultTarget};
-use crate::plan::ModelRule;
 use crate::plan::lower::Lowerer;
 use crate::plan::model::DurationRange;
 use crate::scenario::block::ScenarioBlock;
@@ -51,7 +50,7 @@ impl CrashState {
         let state = match Vec::from_iter(block.text(key)?.split_whitespace())[..] {
             ["none"] => Some(Self::First(0)),
             ["all"] => Some(Self::All),
-            ["holes"] if key == "keep" && lower.has(ModelRule::StorageOptions) => Some(Self::Holes),
+            ["holes"] if key == "keep" => Some(Self::Holes),
             ["first", count] => count.parse().ok().map(Self::First),
             ["all", "but", page] => page.parse().ok().filter(|page| *page > 0).map(Self::AllBut),
             ["pattern", digits] => Self::parse_pattern(digits),
@@ -66,9 +65,6 @@ impl CrashState {
                          `pattern` and up to 32 zeros and ones",
                     ),
             );
-        }
-        if !lower.require(ModelRule::AimedFaults, key, block.span_of(key)) {
-            return None;
         }
         state
     }
@@ -150,15 +146,12 @@ impl NodeAction {
             NodeKind::Kill => Self::Kill {
                 target,
                 restart_after,
-                new_disks: lower.has_flag(block, "new-disks", ModelRule::Tolerances),
+                new_disks: block.bool("new-disks"),
                 new_address: lower.new_address(block),
             },
             NodeKind::Restart => Self::Restart {
                 new_address: lower.new_address(block),
-                grace_ns: {
-                    lower.require_for_keys(ModelRule::Tolerances, block, &["grace"]);
-                    block.amount("grace")
-                },
+                grace_ns: block.amount("grace"),
                 guest: match block.spanned_text("guest") {
                     Some(guest) => Some(lower.upgrade(guest, &target.from)?),
                     None => None,
@@ -175,10 +168,7 @@ impl NodeAction {
                     false => block.ratio("torn")?,
                 },
                 keep: CrashState::lower(lower, block, "keep"),
-                write_back: {
-                    lower.require_for_keys(ModelRule::StorageOptions, block, &["write-back"]);
-                    CrashState::lower(lower, block, "write-back")
-                },
+                write_back: CrashState::lower(lower, block, "write-back"),
             },
             NodeKind::Throttle => {
                 let to = block.ratio("to")?;

@@ -135,9 +135,6 @@ impl OperationAction {
         lower: &mut Lowerer<'_>,
         block: &ScenarioBlock,
     ) -> Option<Self> {
-        if !lower.require(ModelRule::AimedFaults, block.section.name, block.span) {
-            return None;
-        }
         let target = lower.target(block)?;
         let mut connection = || {
             Some(ConnectionFilter {
@@ -148,16 +145,10 @@ impl OperationAction {
         };
         Some(match kind {
             OperationFaultKind::CallHold => Self::CallHold { target },
-            OperationFaultKind::CallError => {
-                let error = block.text("error")?.to_owned();
-                if error == InjectableError::SHORT.name {
-                    lower.require(ModelRule::StorageOptions, &error, block.span_of("error"));
-                }
-                if error == InjectableError::FULL.name {
-                    lower.require(ModelRule::PageErrors, &error, block.span_of("error"));
-                }
-                Self::CallError { target, error }
-            }
+            OperationFaultKind::CallError => Self::CallError {
+                target,
+                error: block.text("error")?.to_owned(),
+            },
             OperationFaultKind::ConnectionDelay => Self::ConnectionDelay {
                 connection: connection()?,
                 by_ns: block.amount("by")?,
@@ -165,13 +156,9 @@ impl OperationAction {
             OperationFaultKind::ConnectionStall => Self::ConnectionStall {
                 connection: connection()?,
             },
-            OperationFaultKind::ConnectionHold => {
-                let connection = connection()?;
-                if !lower.require(ModelRule::Tolerances, block.section.name, block.span) {
-                    return None;
-                }
-                Self::ConnectionHold { connection }
-            }
+            OperationFaultKind::ConnectionHold => Self::ConnectionHold {
+                connection: connection()?,
+            },
             OperationFaultKind::ConnectionReset => Self::ConnectionReset {
                 connection: connection()?,
             },

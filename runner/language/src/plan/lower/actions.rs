@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::fault::FaultWindow;
 use super::{Lowerer, clip};
-use crate::plan::ModelRule;
 use crate::plan::fault::{
     ActionMethod, ActionSpec, ActionUse, FaultGenerator, FaultTarget, NodePick,
 };
@@ -36,7 +35,6 @@ impl Lowerer<'_> {
 
     /// Lowers the `action` blocks of the scenario.
     pub(super) fn command_actions(&mut self, body: &ScenarioBlock) {
-        self.require_for_keys(ModelRule::Maintenance, body, &["action"]);
         for block in body.blocks("action") {
             if let Some((name, action)) = block.name.as_ref().zip(self.command_action(block)) {
                 self.note_optional(block, &format!("action {}", name.value));
@@ -121,7 +119,6 @@ impl Lowerer<'_> {
         others: &[FaultGenerator],
         window: &FaultWindow,
     ) -> Option<FaultGenerator> {
-        self.require_for_keys(ModelRule::Maintenance, faults, &["random-actions"]);
         let declared = self.declared_actions.values().next()?.1;
         if !faults.bool("random-actions")
             || others

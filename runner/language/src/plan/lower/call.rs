@@ -2,7 +2,6 @@
 
 use super::Lowerer;
 use super::fault::FaultWindow;
-use crate::plan::ModelRule;
 use crate::plan::fault::{CallTrigger, FaultTrigger, InjectableError};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -60,9 +59,6 @@ impl Lowerer<'_> {
         block: &ScenarioBlock,
         window: &FaultWindow,
     ) -> Option<(FaultTrigger, String)> {
-        if !self.require(ModelRule::AimedFaults, "syscall", block.span_of("syscall")) {
-            return None;
-        }
         let after = block.section.name == "after";
         let start_ns = block.amount("start")?;
         if !self.check_in_window("`start`", start_ns, block.span_of("start"), window) {
@@ -99,7 +95,6 @@ impl Lowerer<'_> {
                 &["syscall", "file", "port", "site"],
                 "can't be combined with `edge`",
             );
-            self.require_for_keys(ModelRule::EdgeTriggers, block, &["edge"]);
             trigger.syscalls = vec!["edge".to_owned()];
             trigger.site = Some(edge as u32);
         }
@@ -139,12 +134,6 @@ impl Lowerer<'_> {
                 "port"
             };
             self.reject_keys(block, &[key], &reason);
-            if ["read", "create"].contains(&call) {
-                self.require(ModelRule::MoreTracedCalls, call, block.span_of("syscall"));
-            }
-            if ["open", "metadata", "store", "partial-write"].contains(&call) {
-                self.require(ModelRule::AllFileChanges, call, block.span_of("syscall"));
-            }
             if trigger.after && ["store", "partial-write"].contains(&call) {
                 self.reject_keys(
                     block,

@@ -8,7 +8,6 @@ use serde::Deserialize;
 
 use super::enums::choice;
 use super::{Lowerer, NodeSymbol, clip, sorted};
-use crate::plan::ModelRule;
 use crate::plan::guest::{GuestSource, GuestSpec};
 use crate::plan::kernel::{DebianKernel, KernelName};
 use crate::plan::model::{
@@ -324,7 +323,7 @@ impl Lowerer<'_> {
             hosts: self.extra_hosts(block),
             sysctls: self.sysctls(block),
             runs_suite: false,
-            is_spare: block.has("spare") && self.has_flag(block, "spare", ModelRule::Tolerances),
+            is_spare: block.bool("spare"),
         }
     }
 
@@ -536,7 +535,6 @@ impl Lowerer<'_> {
         for nic in &nics {
             let Some(name) = &nic.name else { continue };
             self.used.insert(("network", name.value.clone()));
-            self.require_for_keys(ModelRule::ContainerNames, nic, &["alias"]);
             if !self.networks.contains_key(&name.value) {
                 self.undefined_network(&name.value, name.span);
             } else if out.iter().any(|n| n.network == name.value) {

@@ -5,7 +5,6 @@ use serde::Deserialize;
 use super::enums::choice;
 use super::files::PathKind;
 use super::{Lowerer, clip};
-use crate::plan::ModelRule;
 use crate::plan::disk::ROOT;
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{DiskSource, DiskSpec, Filesystem};
@@ -81,7 +80,6 @@ impl Lowerer<'_> {
         self.check_filesystem(disk, &source, kernel);
         let size = self.size(disk, name, &source)?;
         let mount = self.mount(disk, &source);
-        self.require_for_keys(ModelRule::StorageOptions, disk, &["options", "sector-size"]);
         if mount.as_deref().is_none_or(|path| path == ROOT) {
             self.reject_keys(disk, &["options"], "needs a `mount` other than `/`");
         }

@@ -90,11 +90,11 @@ impl Lowerer<'_> {
             schedule,
             random,
             budget,
-            vary: self.has_flag(block, "vary", ModelRule::AimedFaults),
-            dense: self.has_flag(block, "dense", ModelRule::DenseTimelines),
+            vary: block.bool("vary"),
+            dense: block.bool("dense"),
             quiet_from_ns: window.quiet_from_ns,
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
-            exhaustive: self.exhaustive_kinds(block),
+            exhaustive: Self::exhaustive_kinds(block),
             exhaustive_sync_errors: self.has_sync_errors(block),
             actions: self.action_specs(),
             variations: block.block("variations").map(|it| variations(it)),
@@ -167,17 +167,7 @@ impl Lowerer<'_> {
         (schedule, timed_faults)
     }
 
-    pub(in crate::plan) fn has_flag(
-        &mut self,
-        faults: &ScenarioBlock,
-        key: &str,
-        rule: ModelRule,
-    ) -> bool {
-        faults.bool(key) && self.require(rule, key, faults.span_of(key))
-    }
-
-    fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {
-        self.require_for_keys(ModelRule::CrashTests, faults, &["exhaustive"]);
+    fn exhaustive_kinds(faults: &ScenarioBlock) -> Vec<FaultKind> {
         let names = super::sorted(faults.texts("exhaustive"));
         names
             .iter()
@@ -188,7 +178,6 @@ impl Lowerer<'_> {
     fn has_sync_errors(&mut self, faults: &ScenarioBlock) -> bool {
         const NAME: &str = "sync-error";
         let names = faults.texts("exhaustive");
-        let span = faults.span_of("exhaustive");
         if names.iter().all(|name| name.value != NAME) {
             return false;
         }
@@ -199,7 +188,7 @@ impl Lowerer<'_> {
                 "needs another fault beside `sync-error`",
             );
         }
-        self.require(ModelRule::PageErrors, NAME, span)
+        true
     }
 
     /// The time that the default quiet period of `quiet_ns` lacks for a verdict on recovery.
@@ -216,7 +205,6 @@ impl Lowerer<'_> {
         if !fault.has("writes") && !fault.bool("surge") {
             return None;
         }
-        self.require_for_keys(ModelRule::Tolerances, fault, &["surge", "writes"]);
         if !self.sets.contains_key(SYSTEM_NODES) {
             self.reject_keys(fault, &["surge", "writes"], "needs a `workload`");
         }

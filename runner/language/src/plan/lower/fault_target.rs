@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use super::enums::choice;
 use super::{Lowerer, clip};
-use crate::plan::ModelRule;
 use crate::plan::fault::{DiskOpFilter, FrameFilter, NodePick, PartitionLayout, PartitionShape};
 use crate::plan::workload::SYSTEM_NODES;
 use crate::scenario::block::ScenarioBlock;
@@ -126,7 +125,6 @@ impl Lowerer<'_> {
         if self.reject_live_set(&among, block.span_of("among")) {
             return None;
         }
-        self.require_for_keys(ModelRule::Tolerances, block, &["shape"]);
         match written.as_slice() {
             ["shape"] => self.partial(block, among),
             ["side", "shape"] if block.text("shape") == Some("ring") && !block.has("among") => {

@@ -271,9 +271,6 @@ impl Lowerer<'_> {
     fn guest_ready(&mut self, block: &ScenarioBlock) -> Option<ReadinessProbe> {
         let ready = block.block("ready").cloned()?;
         self.defer_texts(&ready, &["command"], &[]);
-        if ready.has("timeout") {
-            self.require(ModelRule::Containers, "timeout", ready.span_of("timeout"));
-        }
         let command = ready.texts("command").into_iter().map(|text| text.value);
         let command: Vec<String> = command.collect();
         let port = ready
@@ -295,15 +292,10 @@ impl Lowerer<'_> {
             (Some(port), true) => Some(ReadinessProbe::Port(port)),
             (None, false) => Some(ReadinessProbe::Command(command)),
             (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
-            (None, true) if ready.has("state") => {
-                if !self.require(ModelRule::Containers, "state", ready.span_of("state")) {
-                    return None;
-                }
-                Some(match ready.text("state") {
-                    Some("completed") => ReadinessProbe::Completed,
-                    _ => ReadinessProbe::Started,
-                })
-            }
+            (None, true) if ready.has("state") => Some(match ready.text("state") {
+                Some("completed") => ReadinessProbe::Completed,
+                _ => ReadinessProbe::Started,
+            }),
             (None, true) => {
                 let title = "the guest's `ready` block has no probe";
                 let diag = Diag::error(codes::MISSING_SOURCE, title)

@@ -16,7 +16,6 @@ use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
-use crate::scenario::vocab::IMAGE_KEYS;
 
 /// The file that pins images, next to the file that names them.
 const LOCK_FILE: &str = "chaosrun.lock";
@@ -51,11 +50,6 @@ impl Lowerer<'_> {
         guest: &str,
         container: &mut ContainerSpec,
     ) -> Option<GuestSource> {
-        for key in IMAGE_KEYS.iter().filter(|key| block.has(key.name)) {
-            if !self.require(ModelRule::Containers, key.name, block.span_of(key.name)) {
-                return None;
-            }
-        }
         let build = block.block("build-image");
         let text = build.map_or(block.spanned_text("image"), |build| {
             build.spanned_text("context")
@@ -122,7 +116,6 @@ impl Lowerer<'_> {
     }
 
     fn resource_limits(&mut self, guest: &ScenarioBlock) -> BTreeMap<String, ResourceLimit> {
-        self.require_for_keys(ModelRule::ContainerLimits, guest, &["ulimit"]);
         let limits = guest.blocks("ulimit").filter_map(|limit| {
             let soft = limit.int("soft")?;
             let hard = limit.int("hard").unwrap_or(soft);
@@ -144,7 +137,6 @@ impl Lowerer<'_> {
     /// Reports the `bind` keys of files that cannot be bind mounts.
     pub(super) fn check_binds(&mut self, owner: &ScenarioBlock, is_image: bool) {
         for file in owner.blocks("file") {
-            self.require_for_keys(ModelRule::BindMounts, file, &["bind"]);
             if !is_image || !file.has("from") || file.has("build") {
                 self.reject_keys(
                     file,

@@ -173,7 +173,6 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         .chain(stores)
         .collect();
     ctx.command_actions(body);
-    ctx.require_for_keys(ModelRule::Maintenance, body, &["setting"]);
     let ready = ctx.ready(body);
     let start = ctx.start(body);
     let mut run = ctx.run(body, &nodes);
@@ -185,6 +184,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     ctx.add_upgrades(body, &mut nodes);
     let suite = ctx.add_suite(body, &mut nodes, &mut networks);
     ctx.add_volume_node(body, &mut nodes, &mut networks);
+    ctx.check_model(body);
     ctx.warn_unused(body);
     let mut plan = Plan {
         format: FORMAT,

@@ -28,7 +28,6 @@ pub(super) struct LiveSelectors {
 
 impl Lowerer<'_> {
     pub(super) fn declare_roles(&mut self, body: &ScenarioBlock) {
-        self.require_for_keys(ModelRule::Tolerances, body, &["role"]);
         for block in body.blocks("role") {
             let Some(name) = &block.name else { continue };
             if self.roles.contains_key(&name.value) {
@@ -82,9 +81,6 @@ impl Lowerer<'_> {
     /// Lowers the `role` of an `after` trigger, and returns it with its label for default fault names.
     pub(super) fn role_signal(&mut self, block: &ScenarioBlock) -> Option<(TriggerSignal, String)> {
         let role = block.spanned_text("role")?;
-        if !self.require(ModelRule::Tolerances, "role", role.span) {
-            return None;
-        }
         self.reject_keys(
             block,
             &["event", "console", "fault"],
@@ -165,7 +161,6 @@ impl Lowerer<'_> {
         key: &str,
     ) -> Option<String> {
         let name = block.spanned_text(key)?;
-        self.require(ModelRule::Tolerances, key, name.span);
         self.live
             .references
             .push(Spanned::new(name.value.to_owned(), name.span));

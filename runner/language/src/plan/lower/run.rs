@@ -81,7 +81,7 @@ impl Lowerer<'_> {
             ReadySignal::SetupComplete
         };
         let first_setup = match block.text("on") {
-            Some("first-setup") => self.require(ModelRule::Containers, "on", block.span_of("on")),
+            Some("first-setup") => true,
             Some("auto") => self.antithesis_images().next().is_some(),
             _ => false,
         };
@@ -90,7 +90,6 @@ impl Lowerer<'_> {
             && self
                 .antithesis_images()
                 .all(|facts| facts.has_only_added_tests);
-        self.require_for_keys(ModelRule::AwaitedJobs, block, &["wait-for-jobs"]);
         let wait_for_jobs = block.amount("wait-for-jobs");
         let waits_by_default = self.has(ModelRule::AwaitedJobs) && block.text("on") == Some("auto");
         ReadySpec {
@@ -111,7 +110,6 @@ impl Lowerer<'_> {
         let Some(block) = body.block("start") else {
             return StartSpec::default();
         };
-        self.require_for_keys(ModelRule::StartChanges, body, &["start"]);
         StartSpec {
             vcpus: block.unsigned("vcpus").map(|vcpus| vcpus as u32),
             crash: block
@@ -257,12 +255,6 @@ impl Lowerer<'_> {
                     ),
             );
         }
-        for key in ["vary", "sequences", "probe"]
-            .into_iter()
-            .filter(|key| fork.has(key))
-        {
-            self.require(ModelRule::AimedFaults, key, fork.span_of(key));
-        }
         let probe = <[i64; 4]>::try_from(fork.ints("probe")).ok();
         if probe.is_none() || !fork.has("faults") {
             self.reject_keys(
@@ -271,8 +263,6 @@ impl Lowerer<'_> {
                 "needs four numbers, and a seed in `faults`",
             );
         }
-        self.require_for_keys(ModelRule::ShortAndCalmForks, fork, &["quiet-after", "calm"]);
-        self.require_for_keys(ModelRule::DenseTimelines, fork, &["dense", "bursts", "lag"]);
         if !fork.has("faults") {
             self.reject_keys(fork, &["quiet-after", "calm"], "needs a seed in `faults`");
         }

@@ -12,7 +12,6 @@ use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
-use crate::scenario::vocab::STACK_KEYS;
 
 impl Lowerer<'_> {
     /// The valid host names under `key`, which may have at most `max_length` characters.
@@ -93,12 +92,6 @@ impl Lowerer<'_> {
     pub(super) fn dependencies(&mut self, nodes: &mut [NodeSpec]) {
         let mut spans = BTreeMap::new();
         for (index, block) in self.node_blocks.clone().iter().enumerate() {
-            for key in STACK_KEYS.iter().filter(|key| block.has(key.name)) {
-                self.require(ModelRule::Containers, key.name, block.span_of(key.name));
-            }
-            self.require_for_keys(ModelRule::BindMounts, block, &["bind"]);
-            self.require_for_keys(ModelRule::ContainerNames, block, &["host"]);
-            self.require_for_keys(ModelRule::ContainerLimits, block, &["sysctl"]);
             self.check_host_targets(block);
             for dependency in block.blocks("depends-on") {
                 let Some(name) = dependency.spanned_text("node") else {
@@ -143,9 +136,6 @@ impl Lowerer<'_> {
 
     /// Prepares the nodes of `set` to boot `guest` in place of their first guest.
     pub(in crate::plan) fn upgrade(&mut self, guest: Spanned<&str>, set: &str) -> Option<String> {
-        if !self.require(ModelRule::Containers, "restart guest=", guest.span) {
-            return None;
-        }
         self.used.insert(("guest", guest.value.to_owned()));
         let Some((new, _)) = self.guests.get(guest.value).cloned() else {
             let known = Vec::from_iter(self.guests.keys().cloned());

@@ -7,7 +7,6 @@ use super::cluster::{names_of, templates};
 use super::fault::UniqueNames;
 use super::workload::{set_block, set_text};
 use super::{Lowerer, clip, network};
-use crate::plan::ModelRule;
 use crate::plan::model::{
     GuestSource, GuestSpec, NetworkSpec, NodeSpec, RestartPolicy, TopologySpec,
 };
@@ -33,7 +32,6 @@ impl Lowerer<'_> {
         nodes: &mut Vec<NodeSpec>,
         networks: &mut [NetworkSpec],
     ) -> Vec<SuiteCommand> {
-        self.require_for_keys(ModelRule::LoadsAndChecks, body, &["load", "check"]);
         let mut suite = Vec::new();
         let mut names = UniqueNames::default();
         for (index, block) in body.blocks("load").chain(body.blocks("check")).enumerate() {

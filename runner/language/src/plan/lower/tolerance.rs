@@ -2,7 +2,6 @@
 
 use super::Lowerer;
 use super::fault::{FaultWindow, UniqueNames};
-use crate::plan::ModelRule;
 use crate::plan::fault::{FaultBudget, FaultGenerator, FaultSizes, FaultTarget, NodePick, Upgrade};
 use crate::plan::model::EventRate;
 use crate::plan::workload::SYSTEM_NODES;
@@ -79,7 +78,6 @@ fn promised_kinds(tolerates: &ScenarioBlock, sizes: &FaultSizes) -> Vec<FaultKin
 impl Lowerer<'_> {
     /// Fills in the limits that the scenario's own `budget` leaves open.
     pub(super) fn limit_to_tolerance(&mut self, body: &ScenarioBlock, budget: &mut FaultBudget) {
-        self.require_for_keys(ModelRule::Tolerances, body, &["tolerates"]);
         if let Some(block) = body.block("tolerates")
             && block.amount("outage") == Some(0)
         {

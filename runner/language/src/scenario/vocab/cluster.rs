@@ -106,7 +106,7 @@ pub static FILE: SectionDef = SectionDef {
             ValueType::Choice(&["read-only", "writable"]),
             "Makes it a bind mount of an image: it has the host's mode, belongs to the container's user, and \
              stays visible inside other mounts.",
-        ),
+        ).since(3),
     ]],
 };
 
@@ -141,12 +141,12 @@ pub static GUEST_READY: SectionDef = SectionDef {
             CONDITIONS,
             "Without another probe: ready when the program has `started`, has `completed` with exit code 0, \
              or is `healthy` by its image's health check (started, if there is none).",
-        ),
+        ).since(2),
         key(
             "timeout",
             ValueType::Duration,
             "The time after which a run of `command` is killed and counts as failed.",
-        ),
+        ).since(2),
     ]],
 };
 
@@ -398,13 +398,14 @@ pub static DISK: SectionDef = SectionDef {
              mounted at `/` persists the node's writes to its root file system, which a \
              restart would otherwise discard.",
         ),
-        key("options", ValueType::Text, "The file system's mount options, such as `data=writeback`."),
+        key("options", ValueType::Text, "The file system's mount options, such as `data=writeback`.")
+            .since(3),
         key(
             "sector-size",
             ValueType::Size,
             "The physical sector, `512B` or `4KiB`, which a power loss never tears. The guest always \
              addresses 512 bytes.",
-        )
+        ).since(3)
         .default("512B"),
     ]],
 };
@@ -437,6 +438,7 @@ pub static NIC: SectionDef = SectionDef {
             ValueType::Texts,
             "Names that resolve to the node on this network only.",
         )
+        .since(3)
         .many(),
     ]],
 };
@@ -684,6 +686,7 @@ pub static NODE: SectionDef = SectionDef {
                 ValueType::Bool,
                 "Whether its programs wait for a `join`, or else for the quiet period.",
             )
+            .since(4)
             .default("false"),
         ],
         MACHINE,

@@ -122,31 +122,32 @@ static ULIMIT: SectionDef = SectionDef {
 
 /// The keys of a guest that apply only to images.
 pub(crate) const IMAGE_KEYS: &[KeyDef] = &[
-    key("build-image", ValueType::Block(&BUILD_IMAGE), "A container image to build."),
-    key("image-tag", ValueType::Text, "The image to take from an archive that has several, e.g. `app:2`."),
+    key("build-image", ValueType::Block(&BUILD_IMAGE), "A container image to build.").since(2),
+    key("image-tag", ValueType::Text, "The image to take from an archive that has several, e.g. `app:2`.")
+        .since(2),
     key(
         "pull",
         ValueType::Choice(&["missing", "always", "never"]),
         "Where an image comes from that is not [pinned](COMPOSE.md#registries): the local Docker or \
          podman and then its registry, only its registry, or only the local engine.",
-    )
+    ).since(2)
     .default("missing"),
-    key("groups", ValueType::Texts, "Additional groups of the container's user, by name or ID."),
+    key("groups", ValueType::Texts, "Additional groups of the container's user, by name or ID.").since(2),
     key(
         "init",
         ValueType::Bool,
         "Whether the container's PID 1 reaps orphans and forwards signals, as with `docker run --init`.",
-    )
+    ).since(2)
     .default("false"),
-    key("stop-signal", ValueType::Text, "The signal that replaces the image's `StopSignal`."),
+    key("stop-signal", ValueType::Text, "The signal that replaces the image's `StopSignal`.").since(2),
     key(
         "image-volumes",
         ValueType::Size,
         "Adds a disk of this size for each `VOLUME` of the image at which nothing is mounted. The disks \
          are named `image-1`, `image-2` and so on.",
-    ),
-    key("post-start", ValueType::Block(&POST_START), "A command to run after the start.").many(),
-    key("ulimit", ValueType::Block(&ULIMIT), "A resource limit.").many(),
+    ).since(2),
+    key("post-start", ValueType::Block(&POST_START), "A command to run after the start.").since(2).many(),
+    key("ulimit", ValueType::Block(&ULIMIT), "A resource limit.").since(3).many(),
 ];
 
 static DEPENDS_ON: SectionDef = SectionDef {
@@ -264,47 +265,56 @@ static HOST: SectionDef = SectionDef {
 };
 
 /// The keys of nodes and templates that relate them to other nodes, or mount something other than a disk.
-pub(crate) const STACK_KEYS: &[KeyDef] = &[
+pub(super) const STACK_KEYS: &[KeyDef] = &[
     key(
         "hostname",
         ValueType::Text,
         "The host name, if it is not the node's name. Both resolve.",
-    ),
+    )
+    .since(2),
     key(
         "alias",
         ValueType::Texts,
         "Further names that resolve to the node's address.",
     )
+    .since(2)
     .many(),
     key(
         "depends-on",
         ValueType::Block(&DEPENDS_ON),
         "A node to wait for.",
     )
+    .since(2)
     .many(),
     key(
         "volume",
         ValueType::Block(&VOLUME),
         "A shared volume to mount.",
     )
+    .since(2)
     .many(),
     key(
         "tmpfs",
         ValueType::Block(&TMPFS),
         "A file system in memory.",
     )
+    .since(2)
     .many(),
     key(
         "bind",
         ValueType::Block(&BIND),
         "A directory to mount at a second path.",
     )
+    .since(3)
     .many(),
-    key("host", ValueType::Block(&HOST), "A name to resolve.").many(),
+    key("host", ValueType::Block(&HOST), "A name to resolve.")
+        .since(3)
+        .many(),
     key(
         "sysctl",
         ValueType::Map,
         "Kernel parameters, such as `net.core.somaxconn=1024`.",
     )
+    .since(3)
     .many(),
 ];

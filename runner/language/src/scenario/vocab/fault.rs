@@ -14,7 +14,7 @@ const FOLLOWS: KeyDef = key(
     "follows",
     ValueType::Text,
     "The `name` of a fault. The trigger waits for that fault to begin, and fires at most once each time.",
-);
+).since(4);
 
 /// The `at` trigger.
 pub static AT: SectionDef = SectionDef {
@@ -131,7 +131,16 @@ const SYSCALL: KeyDef = key(
         "accept",
     ]),
     "The [kinds of system call](CALLS.md#calls) to wait for.",
-);
+)
+.since(2)
+.values_since(&[
+    ("create", 3),
+    ("read", 3),
+    ("open", 4),
+    ("metadata", 4),
+    ("store", 4),
+    ("partial-write", 4),
+]);
 
 /// The keys that select calls by their program and object.
 pub(super) const CALL: &[KeyDef] = &[
@@ -208,6 +217,14 @@ static BEFORE: SectionDef = SectionDef {
     ],
 };
 
+/// The `edge` key of an `after` trigger.
+pub const AFTER_EDGE: KeyDef = key(
+    "edge",
+    ValueType::Int(1 << 18, u32::MAX as i64),
+    "The ID of a [coverage edge](design/search.md#edges) to wait for, from a finding.",
+)
+.since(3);
+
 /// The `after` trigger.
 pub static AFTER: SectionDef = SectionDef {
     name: "after",
@@ -231,7 +248,7 @@ pub static AFTER: SectionDef = SectionDef {
                 ValueType::Text,
                 "A [role](PROMISES.md#roles). The trigger fires when a node takes it, and at the start \
                  if one has it.",
-            ),
+            ).since(4),
             key(
                 "fault",
                 ValueType::Names(NameKind::FaultKind),
@@ -258,11 +275,7 @@ pub static AFTER: SectionDef = SectionDef {
             )
             .default("1"),
             SYSCALL,
-            key(
-                "edge",
-                ValueType::Int(1 << 18, u32::MAX as i64),
-                "The ID of a [coverage edge](design/search.md#edges) to wait for, from a finding.",
-            ),
+            AFTER_EDGE,
         ],
         CALL,
         OCCURRENCE,
@@ -436,14 +449,14 @@ pub static FAULTS: SectionDef = SectionDef {
             "vary",
             ValueType::Bool,
             "Whether each seed draws its own [environment](design/search.md#environment).",
-        )
+        ).since(2)
         .default("false"),
         key(
             "dense",
             ValueType::Bool,
             "Whether each seed is a [dense timeline](design/search.md#dense-timelines), with load in \
              bursts.",
-        )
+        ).since(4)
         .default("false"),
         key(
             "random",
@@ -456,7 +469,7 @@ pub static FAULTS: SectionDef = SectionDef {
             ValueType::Bool,
             "Whether [actions](WORKLOADS.md#actions) start four times a second if no `random` block \
              draws them.",
-        )
+        ).since(3)
         .default("true"),
         key(
             "exhaustive",
@@ -464,7 +477,7 @@ pub static FAULTS: SectionDef = SectionDef {
             "Makes a search try these faults at every call on a mounted disk, and then stop. Plain runs get \
              none of them. `sync-error` is `call-error` at syncs alone. See \
              [crash tests](CRASH-TEST-REFERENCE.md#faults).",
-        ),
+        ).since(3).values_since(&[("sync-error", 4)]),
         key(
             "variations",
             ValueType::Block(&VARIATIONS),

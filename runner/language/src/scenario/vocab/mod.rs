@@ -20,19 +20,22 @@ mod workload;
 pub use cluster::{
     CLOCK, CONSOLE, DISK, FILE, GUEST, GUEST_USE, INTERLEAVE, KERNEL, NIC, NODE, TEMPLATE,
 };
+pub(crate) use container::IMAGE_KEYS;
 pub use container::RESOURCE_LIMITS;
-pub(crate) use container::{IMAGE_KEYS, STACK_KEYS};
 pub use explore::{EXPLORE, LOG};
-pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
+pub use fault::{AFTER, AFTER_EDGE, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
 pub use kinds::{
     ActionKind, ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind,
     NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
 };
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};
-pub use root::{AXIS, DECIDE, FORK, INCLUDE, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT};
+pub use root::{
+    AXIS, DECIDE, FORK, FORK_CALM, FORK_DENSE, FORK_PROBE, FORK_QUIET_AFTER, INCLUDE, MATRIX,
+    READY, REDRAW, ROOT, RUN, SCENARIO_START, SHARD, VARIANT,
+};
 pub(crate) use tolerance::TOLERATES;
-pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS};
+pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS, LATER_OPTIONS};
 
 /// The machine model of a scenario that pins none.
 pub const NEWEST_MODEL: u32 = chaosrun_model::NEWEST_MODEL;
@@ -136,9 +139,25 @@ pub struct KeyDef {
     pub default: &'static str,
     /// The user documentation, in Markdown.
     pub doc: &'static str,
+    /// The oldest machine model under which a scenario may use the key.
+    pub since: u32,
+    /// The values, or the keys of a map, that need a later model than the key does.
+    pub values_since: &'static [(&'static str, u32)],
 }
 
 impl KeyDef {
+    /// Refuses the key under older machine models.
+    const fn since(mut self, model: u32) -> Self {
+        self.since = model;
+        self
+    }
+
+    /// Refuses each of these values under machine models before its own.
+    const fn values_since(mut self, values: &'static [(&'static str, u32)]) -> Self {
+        self.values_since = values;
+        self
+    }
+
     /// Makes the key repeatable.
     #[must_use]
     pub const fn many(mut self) -> Self {
@@ -170,6 +189,8 @@ pub(crate) const fn key(name: &'static str, kind: ValueType, doc: &'static str) 
         required: false,
         default: "",
         doc,
+        since: chaosrun_model::FIRST_MODEL,
+        values_since: &[],
     }
 }
 

@@ -37,9 +37,9 @@ const BODY: &[KeyDef] = &[
     key(
         "model",
         ValueType::Int(1, super::NEWEST_MODEL as i64),
-        "Pins the [machine model](COMPATIBILITY.md#machine-models), so that upgrading \
-         chaosrun does not change the run that a seed produces. The default is the newest \
-         model.",
+        "Pins the [machine model](COMPATIBILITY.md#machine-models): the hardware and init of the nodes. \
+         Models 1 to 4 also fix how the scenario is compiled and how its faults are drawn. The default is \
+         the newest model.",
     ),
     key(
         "engine",
@@ -79,13 +79,19 @@ const BODY: &[KeyDef] = &[
         "workload",
         ValueType::Named(&super::workload::WORKLOAD),
         "Operations to send to the servers and check.",
-    )
+    ).since(2)
     .many(),
-    key("load", ValueType::Block(&super::suite::LOAD), "A command to repeat during faults.").many(),
-    key("check", ValueType::Block(&super::suite::CHECK), "A test to run after the faults.").many(),
-    key("action", ValueType::Named(&super::kinds::ACTION), "A command that the system must tolerate.").many(),
-    key("setting", ValueType::Named(&super::setting::SETTING), "A value that each seed draws.").many(),
-    key("preload", ValueType::Block(&super::kinds::PRELOAD), "A guest that nodes can be upgraded to.").many(),
+    key("load", ValueType::Block(&super::suite::LOAD), "A command to repeat during faults.").since(3).many(),
+    key("check", ValueType::Block(&super::suite::CHECK), "A test to run after the faults.").since(3).many(),
+    key("action", ValueType::Named(&super::kinds::ACTION), "A command that the system must tolerate.")
+        .since(3)
+        .many(),
+    key("setting", ValueType::Named(&super::setting::SETTING), "A value that each seed draws.")
+        .since(3)
+        .many(),
+    key("preload", ValueType::Block(&super::kinds::PRELOAD), "A guest that nodes can be upgraded to.")
+        .since(2)
+        .many(),
     key(
         "leave-out",
         ValueType::Texts,
@@ -97,9 +103,12 @@ const BODY: &[KeyDef] = &[
         ValueType::Block(&READY),
         "When a node counts as ready. Scenario time starts when all nodes are ready.",
     ),
-    key("start", ValueType::Block(&START), "Changes to the first start, before all nodes are ready."),
-    key("tolerates", ValueType::Block(&super::TOLERATES), "The faults that the system promises to survive."),
-    key("role", ValueType::Named(&super::tolerance::ROLE), "A role that moves between nodes.").many(),
+    SCENARIO_START,
+    key("tolerates", ValueType::Block(&super::TOLERATES), "The faults that the system promises to survive.")
+        .since(4),
+    key("role", ValueType::Named(&super::tolerance::ROLE), "A role that moves between nodes.")
+        .since(4)
+        .many(),
     key("faults", ValueType::Block(&FAULTS), "The faults to inject, and when."),
     key("properties", ValueType::Block(&PROPERTIES), "The conditions that a run must satisfy."),
     key(
@@ -240,14 +249,14 @@ pub static READY: SectionDef = SectionDef {
             "Whether the cluster is ready when all nodes are, or at the first \
              `setup_complete` of any program. `auto` is the latter if an image was made for \
              [Antithesis](SDK.md#antithesis), and then also adds the `assertions` property.",
-        )
+        ).values_since(&[("first-setup", 2)])
         .default("all-nodes"),
         key(
             "wait-for-jobs",
             ValueType::Duration,
             "How long ready nodes wait for programs that may be [one-shot jobs](COMPOSE.md) to end. \
              Without it, `on=\"auto\"` waits a minute for those that are named like jobs.",
-        ),
+        ).since(3),
         key(
             "seed",
             ValueType::Int(0, i64::MAX),
@@ -258,6 +267,14 @@ pub static READY: SectionDef = SectionDef {
         ),
     ]],
 };
+
+/// The `start` key of a scenario.
+pub const SCENARIO_START: KeyDef = key(
+    "start",
+    ValueType::Block(&START),
+    "Changes to the first start, before all nodes are ready.",
+)
+.since(3);
 
 static START: SectionDef = SectionDef {
     name: "start",
@@ -430,6 +447,40 @@ pub static DECIDE: SectionDef = SectionDef {
     ]],
 };
 
+/// The `calm` key of a fork.
+pub const FORK_CALM: KeyDef = key(
+    "calm",
+    ValueType::Bool,
+    "Whether the run is [calm](design/search.md#calm-runs). Requires this fork's `faults` key.",
+)
+.since(3);
+
+/// The `dense` key of a fork.
+pub const FORK_DENSE: KeyDef = key(
+    "dense",
+    ValueType::Bool,
+    "Whether this is a [dense timeline](design/search.md#dense-timelines).",
+)
+.since(4);
+
+/// The `probe` key of a fork.
+pub const FORK_PROBE: KeyDef = key(
+    "probe",
+    ValueType::Ints(0, u32::MAX as i64),
+    "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \
+     attempt. Minimizing turns it into `before` or `after`. Requires this fork's `faults` key.",
+)
+.since(2);
+
+/// The `quiet-after` key of a fork.
+pub const FORK_QUIET_AFTER: KeyDef = key(
+    "quiet-after",
+    ValueType::Duration,
+    "Makes this a [short timeline](design/search.md#short-timelines), whose quiet period begins this \
+     long after the fork. With `dense`, that may make the run longer. Requires this fork's \
+     `faults` key.",
+).since(3);
+
 /// The `fork` block of a run.
 pub static FORK: SectionDef = SectionDef {
     name: "fork",
@@ -481,47 +532,28 @@ pub static FORK: SectionDef = SectionDef {
             "vary",
             ValueType::Bool,
             "Whether an [environment](design/search.md#environment) is drawn.",
-        ),
+        ).since(2),
         key(
             "sequences",
             ValueType::Bool,
             "Whether faults come in [sequences](design/search.md#sequences).",
-        ),
-        key(
-            "calm",
-            ValueType::Bool,
-            "Whether the run is [calm](design/search.md#calm-runs). Requires this fork's `faults` key.",
-        ),
-        key(
-            "dense",
-            ValueType::Bool,
-            "Whether this is a [dense timeline](design/search.md#dense-timelines).",
-        ),
+        ).since(2),
+        FORK_CALM,
+        FORK_DENSE,
         key(
             "bursts",
             ValueType::Bool,
             "Whether workloads send their load in [bursts](design/search.md#load-in-bursts) around each \
              fault.",
-        ),
+        ).since(4),
         key(
             "lag",
             ValueType::Bool,
             "Whether one server is cut off under full load, so that it [falls \
              behind](design/search.md#lagging-members).",
-        ),
-        key(
-            "probe",
-            ValueType::Ints(0, u32::MAX as i64),
-            "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \
-             attempt. Minimizing turns it into `before` or `after`. Requires this fork's `faults` key.",
-        ),
-        key(
-            "quiet-after",
-            ValueType::Duration,
-            "Makes this a [short timeline](design/search.md#short-timelines), whose quiet period begins this \
-             long after the fork. With `dense`, that may make the run longer. Requires this fork's \
-             `faults` key.",
-        ),
+        ).since(4),
+        FORK_PROBE,
+        FORK_QUIET_AFTER,
     ]],
 };
 

@@ -23,6 +23,14 @@ pub(crate) const GENERATORS: &[&str] = &[
 /// Those of [`GENERATORS`] that send their operations to a client. The others drive a store on its node.
 pub(crate) const CLIENT_GENERATORS: &[&str] = GENERATORS.split_at(GENERATORS.len() - 2).0;
 
+/// The options that came later than their clients, each with its machine model.
+pub(crate) const LATER_OPTIONS: &[(&str, u32)] = &[
+    ("wait-aof", 3),
+    ("cluster-replicas", 4),
+    ("tls", 4),
+    ("identity", 4),
+];
+
 static REQUEST: SectionDef = SectionDef {
     name: "request",
     doc: "The HTTP request for one operation of a workload. See \
@@ -55,7 +63,7 @@ static REQUEST: SectionDef = SectionDef {
             ValueType::Text,
             "A JSON pointer to an error in a 2xx response, which makes the outcome unknown. The default is \
              `/error` or `/errors`.",
-        ),
+        ).since(3),
         key(
             "fail",
             ValueType::Ints(300, 599),
@@ -72,17 +80,20 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
     variadic: false,
     groups: &[&[
         key("name", ValueType::Name(NameKind::Definition), "The name of the workload and of its history."),
-        key("generator", ValueType::Choice(GENERATORS), "The kind of operations. The default is the name."),
+        key("generator", ValueType::Choice(GENERATORS), "The kind of operations. The default is the name.")
+            .values_since(&[("key-value", 3), ("commands", 3)]),
         key(
             "client",
             ValueType::Text,
             "`postgres`, `mysql`, `redis`, `etcd`, `zookeeper`, `nats`, `kafka`, `mongodb`, `s3`, `http`, \
              or the path of an adapter: relative on the host, or absolute in the guest.",
-        ),
+        ).values_since(&[("kafka", 4)]),
         key("on", ValueType::Names(NameKind::Selector), "The servers, which must hold the same data.")
             .default("all"),
         key("port", ValueType::Int(1, 65535), "The servers' port. The default is the protocol's usual one."),
-        key("options", ValueType::Map, "The [client's options](WORKLOADS.md#clients).").many(),
+        key("options", ValueType::Map, "The [client's options](WORKLOADS.md#clients).")
+            .values_since(LATER_OPTIONS)
+            .many(),
         key(
             "isolation",
             ValueType::Choice(&["read-uncommitted", "read-committed", "repeatable-read", "serializable"]),
@@ -128,13 +139,13 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
             "maintenance",
             ValueType::Bool,
             "Adds the client's [actions, wider data and the server's own check](WORKLOADS.md#maintenance).",
-        )
+        ).since(3)
         .default("false"),
         key(
             "actions",
             ValueType::Names(NameKind::Free),
             "The workload's actions, instead of those of `maintenance`. `check` is the server's check.",
-        ),
+        ).since(3),
         key("request", ValueType::Named(&REQUEST), "A request template of the `http` client.").many(),
         key(
             "embedded",

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::ModelRule;
 use crate::plan::lower::{Lowerer, clip};
 use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator, WorkloadSpec};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::suggest::one_of;
-use crate::scenario::vocab::CLIENT_GENERATORS;
+use crate::scenario::vocab::{CLIENT_GENERATORS, LATER_OPTIONS};
 
 /// The names of the built-in clients, with their aliases.
 pub(super) const CLIENTS: &[&str] = &[
@@ -92,16 +91,6 @@ const IDENTITY: ClientOption = ("identity", "", &[]);
 /// The options of every built-in client.
 const SHARED_OPTIONS: [ClientOption; 2] = [TLS, IDENTITY];
 
-/// The rule of an option that came later than its client. Plans have such an option only if it is written,
-/// so that those of released models keep their hashes.
-fn rule_of(option: &ClientOption) -> Option<ModelRule> {
-    match *option {
-        WAIT_AOF => Some(ModelRule::Maintenance),
-        CLUSTER_REPLICAS | TLS | IDENTITY => Some(ModelRule::KafkaAndTls),
-        _ => None,
-    }
-}
-
 pub(super) fn support(client: WorkloadClient) -> ClientSupport {
     let (port, generators, options): (_, &[&str], &[ClientOption]) = match client {
         WorkloadClient::Adapter => (7100, CLIENT_GENERATORS, &[]),
@@ -181,9 +170,10 @@ impl Lowerer<'_> {
         client: WorkloadClient,
     ) -> BTreeMap<String, String> {
         let known = [support(client).options, &SHARED_OPTIONS].concat();
+        // Plans have a later option only if it is written, so that released ones keep their hashes.
         let defaults = known
             .iter()
-            .filter(|option| rule_of(option).is_none())
+            .filter(|(name, ..)| LATER_OPTIONS.iter().all(|(later, _)| later != name))
             .map(|&(name, default, _)| (name.to_owned(), default.to_owned()));
         let mut options: BTreeMap<_, _> = defaults.collect();
         for (name, value) in block.map("options") {
@@ -192,12 +182,6 @@ impl Lowerer<'_> {
                     let names: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
                     let what = format!("{} option", client.name());
                     self.report_undefined(&what, &name.value, name.span, &names, None);
-                }
-                Some(option)
-                    if let Some(rule) = rule_of(option)
-                        && !self.has(rule) =>
-                {
-                    self.require(rule, &name.value, name.span);
                 }
                 Some((_, _, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value) => {
                     let title = format!("the option `{}` can't be `{}`", name.value, clip(&value));
@@ -284,13 +268,6 @@ impl Lowerer<'_> {
             error,
             ..
         } = &template;
-        if !error.is_empty() {
-            self.require(
-                ModelRule::StricterWorkloads,
-                "request error=",
-                request.span_of("error"),
-            );
-        }
         let is_word = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
         for (key, is_valid, rule, example) in [
             ("method", is_word, "be one word", "POST"),

@@ -1,7 +1,6 @@
 //! The actions of each client, and the lowering of `maintenance` and `actions`.
 
 use super::PendingWorkload;
-use crate::plan::ModelRule;
 use crate::plan::fault::{ActionMethod, ActionSpec};
 use crate::plan::lower::{Lowerer, clip};
 use crate::plan::workload::{WorkloadClient, WorkloadSpec};
@@ -98,7 +97,6 @@ impl Lowerer<'_> {
             servers,
             ..
         } = workload;
-        self.require_for_keys(ModelRule::Maintenance, block, &["maintenance", "actions"]);
         if block.has("actions") {
             return self.listed_actions(block, spec, servers.len());
         }

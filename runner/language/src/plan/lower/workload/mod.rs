@@ -168,9 +168,6 @@ impl Lowerer<'_> {
         body: &ScenarioBlock,
         block: &'a ScenarioBlock,
     ) -> Option<PendingWorkload<'a>> {
-        if !self.require(ModelRule::Workloads, "workload", block.span) {
-            return None;
-        }
         let client = self.workload_client(block)?;
         let generator = self.workload_generator(block, client)?;
         let is_sql = matches!(client, WorkloadClient::Postgres | WorkloadClient::Mysql);
@@ -244,13 +241,7 @@ impl Lowerer<'_> {
             return Some(WorkloadClient::Adapter);
         }
         if CLIENTS.contains(&name) {
-            let client = variant(name);
-            if client == WorkloadClient::Kafka
-                && !self.require(ModelRule::KafkaAndTls, name, block.span_of("client"))
-            {
-                return None;
-            }
-            return Some(client);
+            return Some(variant(name));
         }
         let diag = match name {
             "" => Diag::error(codes::MISSING_KEY, "the workload has no `client`"),

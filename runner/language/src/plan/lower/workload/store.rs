@@ -106,6 +106,12 @@ impl Lowerer<'_> {
     ) -> Option<PropertySpec> {
         let name = block.name.as_ref()?.value.clone();
         let kind = generator(block);
+        // The workload's name may stand for its generator.
+        self.check_value(
+            block.section.key("generator", false)?,
+            kind,
+            block.span_of("generator"),
+        );
         let is_finite = kind == COMMANDS || block.has("operations");
         if !self.check_store_keys(block, kind) {
             return None;
@@ -178,9 +184,6 @@ impl Lowerer<'_> {
 
     /// Returns whether the workload can be lowered.
     fn check_store_keys(&mut self, block: &ScenarioBlock, kind: &str) -> bool {
-        if !self.require(ModelRule::CrashTests, kind, block.span) {
-            return false;
-        }
         let foreign: &[&str] = match kind {
             KEY_VALUE => &["setup", "run", "check"],
             _ => &["client", "command", "operations", "concurrency"],

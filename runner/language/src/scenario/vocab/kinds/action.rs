@@ -65,6 +65,6 @@ fault!(
 kinds! {
     /// The only kind in the family of actions.
     ActionKind {
-        Action = ACTION, Disruption, "Starts an action.";
+        Action = ACTION, Disruption, "Starts an action.", since 3;
     }
 }

@@ -20,10 +20,12 @@ macro_rules! fault {
     };
 }
 
-/// Defines the enum of a family's kinds, in vocabulary order, each with its block, role and
-/// summary.
+/// Defines the enum of a family's kinds, in vocabulary order, each with its block, role, summary
+/// and, if it needs one, its machine model.
 macro_rules! kinds {
-    ($(#[$doc:meta])* $family:ident { $($kind:ident = $section:ident, $role:ident, $summary:literal;)+ }) => {
+    ($(#[$doc:meta])* $family:ident {
+        $($kind:ident = $section:ident, $role:ident, $summary:literal $(, since $since:literal)?;)+
+    }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum $family {
@@ -42,9 +44,11 @@ macro_rules! kinds {
                 }
             }
 
-            pub(super) const fn summary(self) -> &'static str {
+            /// The kind as a key of triggers.
+            pub(super) const fn key(self) -> super::KeyDef {
+                let (name, block) = (self.section().name, super::ValueType::Block(self.section()));
                 match self {
-                    $(Self::$kind => $summary,)+
+                    $(Self::$kind => super::key(name, block, $summary).many() $(.since($since))?,)+
                 }
             }
 
@@ -117,9 +121,9 @@ macro_rules! families {
                 }
             }
 
-            pub(super) const fn summary(self) -> &'static str {
+            const fn key(self) -> KeyDef {
                 match self {
-                    $(Self::$family(kind) => kind.summary(),)+
+                    $(Self::$family(kind) => kind.key(),)+
                 }
             }
 
@@ -279,13 +283,13 @@ const LAGGING: &[KeyDef] = &[
         "surge",
         ValueType::Bool,
         "Whether workloads write as fast as they can while the fault lasts.",
-    )
+    ).since(4)
     .default("false"),
     key(
         "writes",
         ValueType::Int(1, 1_000_000),
         "Ends the fault after this many successful writes, unless `for` is over first. It implies `surge`.",
-    ),
+    ).since(4),
 ];
 
 /// One key per fault kind, shared by all triggers.
@@ -293,13 +297,7 @@ pub const KINDS: &[KeyDef] = &{
     let mut keys = [key("", ValueType::Bool, ""); FaultKind::ALL.len()];
     let mut i = 0;
     while i < keys.len() {
-        let kind = FaultKind::ALL[i];
-        keys[i] = key(
-            kind.name(),
-            ValueType::Block(kind.section()),
-            kind.summary(),
-        )
-        .many();
+        keys[i] = FaultKind::ALL[i].key();
         i += 1;
     }
     keys

@@ -89,7 +89,7 @@ fault!(
                 "A partial partition of random nodes: one cut `link`, two sides that a `bridge` node still \
                  reaches, a `ring` in which each node reaches only two others, or one node that gets no \
                  `inbound` frames. A `ring` may also list its nodes in order, each as a `side`."
-            ),
+            ).since(4),
             key(
                 "among",
                 ValueType::Names(NameKind::Selector),
@@ -128,7 +128,8 @@ fault!(
                 "fault",
                 ValueType::Text,
                 "The `name` of the only fault to end."
-            ),
+            )
+            .since(4),
         ],
         COMMON
     ]

@@ -8,6 +8,7 @@ const NEW_ADDRESS: KeyDef = key(
     ValueType::Bool,
     "Whether they come back with other IP addresses. It needs `new-addresses` in `tolerates`.",
 )
+.since(4)
 .default("false");
 
 fault!(
@@ -30,6 +31,7 @@ fault!(
                 ValueType::Bool,
                 "Whether their disks are replaced with ones as at the first start."
             )
+            .since(4)
             .default("false"),
             NEW_ADDRESS,
         ],
@@ -51,13 +53,13 @@ fault!(
                 ValueType::Name(NameKind::Guest),
                 "A guest that replaces the nodes' first guest from now on: an [upgrade](COMPOSE.md#upgrades) \
                  or a downgrade."
-            ),
+            ).since(2),
             key(
                 "grace",
                 ValueType::Duration,
                 "Makes it a clean reboot: the programs get their stop signal and this long to exit, and the \
                  disks are synced."
-            ),
+            ).since(4),
             NEW_ADDRESS,
         ],
         COMMON
@@ -120,13 +122,13 @@ fault!(
                 ValueType::Text,
                 "The unflushed pages that survive: `none`, `all`, `first N`, `all but N`, `pattern BITS` \
                  or `holes`. See [crash states](CALLS.md#crash-states). With it, `torn` defaults to 0%."
-            ),
+            ).since(2).values_since(&[("holes", 3)]),
             key(
                 "write-back",
                 ValueType::Text,
                 "The pages of files that the guest [writes back](CALLS.md#write-back) first, in the form of \
                  `keep`. It also commits its journals."
-            ),
+            ).since(3),
         ],
         COMMON
     ]

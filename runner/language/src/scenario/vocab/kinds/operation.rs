@@ -66,7 +66,7 @@ fault!(
             ]),
             "The error that the call returns. `short` transfers about half of the data, and `full` fills the \
              file's disk for a second."
-        )
+        ).values_since(&[("short", 3), ("full", 4)])
         .required()],
         COMMON
     ]
@@ -150,13 +150,13 @@ fault!(
 kinds! {
     /// The kinds of operation fault.
     OperationFaultKind {
-        CallHold = CALL_HOLD, Disruption, "Holds one thread at a system call.";
-        CallError = CALL_ERROR, Disruption, "Fails one system call.";
-        ConnectionDelay = CONNECTION_DELAY, Disruption, "Delays one connection.";
-        ConnectionStall = CONNECTION_STALL, Disruption, "Blocks one connection.";
-        ConnectionReset = CONNECTION_RESET, Disruption, "Resets one connection.";
-        FileCorrupt = FILE_CORRUPT, Targeted, "Corrupts a file.";
-        FileTruncate = FILE_TRUNCATE, Targeted, "Truncates a file.";
-        ConnectionHold = CONNECTION_HOLD, Targeted, "Delivers one connection's data late.";
+        CallHold = CALL_HOLD, Disruption, "Holds one thread at a system call.", since 2;
+        CallError = CALL_ERROR, Disruption, "Fails one system call.", since 2;
+        ConnectionDelay = CONNECTION_DELAY, Disruption, "Delays one connection.", since 2;
+        ConnectionStall = CONNECTION_STALL, Disruption, "Blocks one connection.", since 2;
+        ConnectionReset = CONNECTION_RESET, Disruption, "Resets one connection.", since 2;
+        FileCorrupt = FILE_CORRUPT, Targeted, "Corrupts a file.", since 2;
+        FileTruncate = FILE_TRUNCATE, Targeted, "Truncates a file.", since 2;
+        ConnectionHold = CONNECTION_HOLD, Targeted, "Delivers one connection's data late.", since 4;
     }
 }

@@ -114,6 +114,6 @@ kinds! {
         ProcessPause = PROCESS_PAUSE, Disruption, "Freezes a process.";
         ProcessRestart = PROCESS_RESTART, Disruption, "Restarts a process.";
         Exec = EXEC, Operation, "Runs a command.";
-        Join = JOIN, Operation, "Starts a spare node.";
+        Join = JOIN, Operation, "Starts a spare node.", since 4;
     }
 }
