@@ -1,5 +1,6 @@
-//! Makes the scenario of `minimize --keep` independent of the output directory. The next search moves the
-//! finding that it was derived from, and replaces the scenario that holds the options of the command line.
+//! Makes the scenario of `minimize --keep` independent of the output directory and of the machine model. The
+//! next search moves the finding that it was derived from, and replaces the scenario that holds the options
+//! of the command line.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +30,8 @@ pub(super) struct KeptScenario<'a> {
 }
 
 impl KeptScenario<'_> {
-    /// Replaces generated files by their content in `text`, which is in `dir` and includes the original.
+    /// Replaces generated files by their content in `text`, which is in `dir` and includes the original, and
+    /// removes its `model`.
     pub fn detach(&self, mut text: String, dir: &Path) -> String {
         let name = self.file.file_stem().unwrap_or_default().to_string_lossy();
         let mut included = self.original.to_owned();
@@ -43,8 +45,17 @@ impl KeptScenario<'_> {
                 None => break,
             }
         }
+        let text = without_model(&text).unwrap_or(text);
         text.replace(&format!("// {FINDING_HINT}\n"), "")
     }
+}
+
+/// A finding needs its exact run, but variations survive a change of timing. If the user's scenario pins a
+/// model, the test inherits it.
+fn without_model(text: &str) -> Option<String> {
+    let mut document = KdlDocument::parse(text).ok()?;
+    nodes(&mut document)?.retain(|node| node.name().value() != "model");
+    Some(document.to_string())
 }
 
 fn nodes(document: &mut KdlDocument) -> Option<&mut Vec<KdlNode>> {

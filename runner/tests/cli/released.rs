@@ -241,7 +241,9 @@ fn a_packed_recording_is_minimized_without_its_project() {
     assert_exit(&output, 1, &["using its recorded text", "needs"]);
     assert_replayed(&dir.run(&["reproduce", "packed/minimal/findings/001"]));
     let regression = fs::read_to_string(dir.path("kept.kdl")).unwrap();
-    assert!(regression.contains("\n    model 1\n"), "{regression}");
+    assert!(!regression.contains("\n    model "), "{regression}");
+    let finding = fs::read_to_string(dir.path("packed/minimal/findings/001/scenario.kdl")).unwrap();
+    assert!(finding.contains("\n    model 1\n"), "{finding}");
     assert!(
         regression.contains("include \"scenario.kdl\""),
         "{regression}"

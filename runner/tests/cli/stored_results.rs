@@ -145,4 +145,6 @@ fn a_kept_finding_outlives_the_output_directory() {
     );
     fs::remove_dir_all(dir.path("out")).unwrap();
     assert_exit(&dir.run(&["bug.kdl"]), 1, &[]);
+    let kept = fs::read_to_string(dir.path("bug.kdl")).unwrap();
+    assert!(!kept.contains("\n    model "), "{kept}");
 }
