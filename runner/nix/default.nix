@@ -2,7 +2,8 @@
 { pkgs }:
 let
   inherit (pkgs) lib;
-  inherit (import ./programs.nix { inherit pkgs; })
+  programs = import ./programs.nix { inherit pkgs; };
+  inherit (programs)
     chaosrun
     guests
     lints
@@ -12,15 +13,15 @@ let
     ;
   mkChaosKernel = import ./kernel.nix { inherit pkgs; };
   mkChaosInitrd = import ./initrd.nix { inherit pkgs; };
-  mkChaosTest = import ./test.nix { inherit pkgs chaosrun mkChaosKernel workload; };
+  mkChaosTest = import ./test.nix { inherit pkgs programs mkChaosKernel; };
 
   # An example scenario that needs no Debian packages, with its guest programs built by Nix.
   example =
-    name: programs:
+    name: wanted:
     mkChaosTest {
       inherit name;
       scenario = "${../../scenarios}/${name}.kdl";
-      guests = lib.mapAttrs (_: program: "${guests}/bin/chaosrun-${program}") programs;
+      guests = lib.mapAttrs (_: program: "${guests}/bin/chaosrun-${program}") wanted;
     };
   initrd-demo = mkChaosInitrd { init = "${guests}/bin/chaosrun-demo"; };
   raft = {

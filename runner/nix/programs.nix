@@ -25,11 +25,15 @@ let
     doCheck = false;
   };
 
-  staticFlags = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
-
   # Static, because a guest has no libraries, and stripped, because each boot would copy the symbols.
+  static = common // {
+    env.RUSTFLAGS = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
+    # nixpkgs turns cargo's own stripping off, and by default removes only debug information.
+    stripAllList = [ "bin" ];
+  };
+
   guests = rustPlatform.buildRustPackage (
-    common
+    static
     // {
       pname = "chaosrun-guests";
       buildType = "chaosrun";
@@ -41,26 +45,85 @@ let
         "raft"
         "redis"
       ];
-      env.RUSTFLAGS = staticFlags;
-      # nixpkgs turns cargo's own stripping off, and by default removes only debug information.
-      stripAllList = [ "bin" ];
     }
   );
 
   # The workload program with every client, because a check cannot build one on demand.
+  allClients = static // {
+    cargoRoot = "guests/workload";
+    buildAndTestSubdir = "guests/workload";
+    buildFeatures = [ "all" ];
+    nativeBuildInputs = [ pkgs.protobuf ];
+  };
   workload = rustPlatform.buildRustPackage (
-    common
+    allClients
     // {
       pname = "chaosrun-workload";
-      cargoRoot = "guests/workload";
-      buildAndTestSubdir = "guests/workload";
       cargoLock.lockFile = ../../guests/workload/Cargo.lock;
-      buildFeatures = [ "all" ];
-      nativeBuildInputs = [ pkgs.protobuf ];
-      env.RUSTFLAGS = staticFlags;
-      stripAllList = [ "bin" ];
     }
   );
+
+  newestModel = builtins.fromJSON (
+    builtins.head (builtins.match ".*NEWEST_MODEL: u32 = ([0-9]+);.*" (builtins.readFile ../../vmm/model/src/lib.rs))
+  );
+  olderModels = lib.range 1 (newestModel - 1);
+
+  # A file of an older machine model, and the sources of its programs.
+  released = model: suffix: ../../guests/init/released + "/model-${toString model}${suffix}";
+  sourcesOf =
+    model:
+    pkgs.runCommand "chaosrun-model-${toString model}-sources" { nativeBuildInputs = [ pkgs.zstd ]; } ''
+      mkdir $out
+      tar --extract --file ${released model ".tar.zst"} --directory $out
+    '';
+
+  # The init, guest tool and Antithesis library of an older model. Model 1 has only init.
+  initOf =
+    model:
+    rustPlatform.buildRustPackage (
+      static
+      // {
+        pname = "chaosrun-init-model-${toString model}";
+        src = sourcesOf model;
+        cargoLock.lockFile = released model ".lock";
+        # The first two archives have no profile for guests.
+        buildType = if model < 3 then "release" else "chaosrun";
+        # As in runner/artifact/src/guest/recipe.rs.
+        postInstall = lib.optionalString (model > 1) ''
+          rustc sdk/voidstar/src/lib.rs --edition=2024 --crate-name=voidstar --crate-type=cdylib \
+            -Cpanic=abort -Copt-level=3 -Ccodegen-units=1 \
+            -Clink-args='-nostdlib -Wl,-z,defs,-soname,libvoidstar.so' -o $out/bin/chaosrun-voidstar
+        '';
+      }
+    );
+
+  workloadOf =
+    model:
+    if model == newestModel then
+      workload
+    else
+      rustPlatform.buildRustPackage (
+        allClients
+        // {
+          pname = "chaosrun-workload-model-${toString model}";
+          src = sourcesOf model;
+          cargoLock.lockFile = released model "-workload.lock";
+        }
+      );
+
+  # The directory for `CHAOSRUN_PROGRAMS`, with every older init and the workload programs of the given models.
+  # Model 1 has no workloads.
+  modelPrograms =
+    workloadModels:
+    let
+      link = package: model: ''
+        mkdir -p $out/${toString model}
+        ln -s ${package model}/bin/* $out/${toString model}
+      '';
+    in
+    pkgs.runCommand "chaosrun-model-programs" { } (
+      lib.concatStrings (map (link initOf) olderModels ++ map (link workloadOf) (lib.remove 1 workloadModels))
+    );
 
   chaosrun = rustPlatform.buildRustPackage (
     common
@@ -78,7 +141,8 @@ let
         done
         installShellCompletion chaosrun.{bash,fish,zsh}
         $out/bin/chaosrun man $out/share/man/man1
-        wrapProgram $out/bin/chaosrun --suffix PATH : ${lib.getBin pkgs.e2fsprogs}/bin
+        wrapProgram $out/bin/chaosrun --suffix PATH : ${lib.getBin pkgs.e2fsprogs}/bin \
+          --set-default CHAOSRUN_PROGRAMS ${modelPrograms [ ]}
       '';
       meta = {
         description = "Deterministic simulation testing of whole clusters of Linux machines";
@@ -123,7 +187,15 @@ let
     );
 in
 {
-  inherit chaosrun guests sdk workload;
+  inherit
+    chaosrun
+    guests
+    modelPrograms
+    newestModel
+    olderModels
+    sdk
+    workload
+    ;
   lints = cargoCheck "lints" [ pkgs.clippy ] ''
     cargo clippy --offline --release --workspace --all-targets -- -D warnings
   '';

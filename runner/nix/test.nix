@@ -1,9 +1,8 @@
 # mkChaosTest: runs a scenario as a derivation. It needs neither the `kvm` system feature nor a network.
 {
   pkgs,
-  chaosrun,
+  programs,
   mkChaosKernel,
-  workload,
 }:
 {
   name,
@@ -18,6 +17,8 @@
   guests ? { },
   # Whether the scenario has a `workload`, whose program must then be built.
   workloads ? false,
+  # The older machine models that such a scenario may pin. Each has its own program, which takes minutes to build.
+  workloadModels ? programs.olderModels,
   # One seed, or a range such as "1..20".
   seed ? null,
   seeds ? null,
@@ -31,6 +32,7 @@
 }:
 let
   inherit (pkgs) lib;
+  inherit (programs) chaosrun modelPrograms newestModel;
 
   source =
     if scenario != null then
@@ -68,7 +70,7 @@ let
   # This derivation succeeds for any verdict, so that reports of failures stay in the store.
   report = pkgs.runCommand "${name}-report" { } ''
     export XDG_CACHE_HOME=$PWD/cache
-    ${if workloads then "export CHAOSRUN_WORKLOAD=${workload}/bin/chaosrun-workload" else ""}
+    export CHAOSRUN_PROGRAMS=${modelPrograms (lib.optionals workloads (lib.unique (workloadModels ++ [ newestModel ])))}
     mkdir $out
     code=0
     ${chaosrun}/bin/chaosrun run ${file} --out $out --jobs $NIX_BUILD_CORES ${lib.escapeShellArgs flags} \

@@ -70,6 +70,15 @@ impl NixEnv {
         });
         self.package("chaosrun-guests/bin/chaosrun-net", &net);
         self.package("chaosrun-guests/bin/chaosrun-demo", &demo);
+        for model in 1..NEWEST_MODEL {
+            let programs = builtin_programs(&store, model).expect("build the model's programs");
+            for (name, program) in ["init", "guest", "voidstar"].iter().zip(programs) {
+                self.package(
+                    &format!("chaosrun-init-model-{model}/bin/chaosrun-{name}"),
+                    &program,
+                );
+            }
+        }
         let kernel = store.kernel("tiny").expect("build the kernel");
         let kernel = kernel.read().expect("read the kernel");
         self.package("chaosrun-tiny/vmlinux", &kernel);
@@ -190,6 +199,21 @@ fn a_scenario_check_fails_with_its_properties_and_still_leaves_reports() {
     assert_eq!(result("exit-code"), "1\n");
     assert!(result("junit.xml").contains("silence"));
     assert!(result("report.json").contains("silence"));
+}
+
+#[test]
+#[ignore = "needs Nix, and builds a kernel, which takes minutes the first time"]
+fn a_check_runs_under_each_model_that_its_scenario_can_pin() {
+    let nix_env = NixEnv::new();
+    nix_env.packages();
+    let scenario = nix_env.path("user/answers.kdl");
+    let text = fs::read_to_string(&scenario).expect("read the template's scenario");
+    for model in 1..=NEWEST_MODEL {
+        let pinned = text.replace("schema=1 {", &format!("schema=1 {{ model {model}"));
+        assert_ne!(pinned, text);
+        fs::write(&scenario, pinned).expect("write the file");
+        assert_status(&nix_env.build("checks.x86_64-linux.answers"), true);
+    }
 }
 
 #[test]

@@ -2,11 +2,12 @@
 //! released machine models.
 //!
 //! A bundle is a tar archive of zstd-compressed programs, in which equal programs are links. `.ci/package`
-//! adds it to the executable as an ELF section, because `cargo binstall` installs no other file.
+//! adds it to the executable as an ELF section, because `cargo binstall` installs no other file. The Nix
+//! package has a directory of programs instead.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
@@ -22,12 +23,27 @@ use crate::store::ArtifactStore;
 const SECTION: &str = ".chaosrun.programs";
 const COMPRESSION_LEVEL: i32 = 12;
 
-/// The program with this name in the running executable's bundle.
+/// Names a directory with programs such as `3/chaosrun-init`, by machine model.
+const DIRECTORY: &str = "CHAOSRUN_PROGRAMS";
+
+/// The executable `chaosrun-{program}` of a machine model from [`DIRECTORY`], or else the entry `name` of the
+/// running executable's bundle.
 ///
 /// # Errors
-/// The bundle is damaged.
-pub(super) fn find(name: &str) -> Result<Option<Vec<u8>>, ArtifactError> {
-    find_in(Path::new("/proc/self/exe"), name)
+/// The file cannot be read, or the bundle is damaged.
+pub(super) fn find(
+    program: &str,
+    model: u32,
+    name: &str,
+) -> Result<Option<Vec<u8>>, ArtifactError> {
+    let directory = std::env::var_os(DIRECTORY).filter(|path| !path.is_empty());
+    let file = directory.map(|it| Path::new(&it).join(format!("{model}/chaosrun-{program}")));
+    match file.filter(|file| file.exists()) {
+        Some(file) => fs::read(&file)
+            .map(Some)
+            .map_err(ArtifactError::io("read", &file)),
+        None => find_in(Path::new("/proc/self/exe"), name),
+    }
 }
 
 fn find_in(executable: &Path, name: &str) -> Result<Option<Vec<u8>>, ArtifactError> {
@@ -124,7 +140,6 @@ fn pack(programs: &[(String, Vec<u8>)], output: impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::process::Command;
 
     use super::*;

@@ -86,7 +86,7 @@ pub(crate) fn for_model(
     if same_sources(&files, SOURCES) {
         return Ok(program.embedded.into());
     }
-    let bytes = match bundle::find(&program.name(model))? {
+    let bytes = match bundle::find(program.name, model, &program.name(model))? {
         Some(bundled) => bundled,
         None => from_archive(store, program, model, archive)?,
     };
@@ -291,6 +291,25 @@ mod tests {
             let whole = files.is_some_and(|files| files.contains_key("guests/init/src/main.rs"));
             let model = MachineModel::try_from(number).unwrap();
             assert_eq!(whole, model.is_released(), "model {model}");
+        }
+    }
+
+    /// Nix needs the lock files before it can unpack an archive.
+    #[test]
+    fn the_lock_files_of_each_archive_are_beside_it() {
+        let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests/init/released");
+        for model in (1..).take_while(|model| archive(*model).is_some()) {
+            let mut files = sources_of(model);
+            for (suffix, lock) in [
+                ("", "Cargo.lock"),
+                ("-workload", "guests/workload/Cargo.lock"),
+            ] {
+                let copy = released.join(format!("model-{model}{suffix}.lock"));
+                assert!(
+                    fs::read_to_string(&copy).ok() == files.remove(lock),
+                    "{copy:?}"
+                );
+            }
         }
     }
 

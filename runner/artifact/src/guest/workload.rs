@@ -77,7 +77,7 @@ pub(crate) fn obtain(
         return read(path.into());
     }
     let name = wanted.name(model);
-    if let Some(program) = bundle::find(&name)? {
+    if let Some(program) = bundle::find("workload", model, &name)? {
         return Ok(program);
     }
     let files = layout(model);

@@ -61,12 +61,16 @@ rec {
   importTOML = path: builtins.fromTOML (builtins.readFile path);
   licenses = genAttrs [ "asl20" "mit" ] (name: name);
   optional = condition: value: if condition then [ value ] else [ ];
+  optionals = condition: values: if condition then values else [ ];
   optionalString = condition: text: if condition then text else "";
+  range = first: last: builtins.genList (index: first + index) (last - first + 1);
   recursiveUpdate =
     left: right:
     left
     // mapAttrs (
       name: value: if isAttrs value && isAttrs (left.${name} or null) then recursiveUpdate left.${name} value else value
     ) right;
+  remove = value: builtins.filter (item: item != value);
   toTOML = value: concatStringsSep "" (mapAttrsToList (key: item: "${toJSON key} = ${inline item}\n") value);
+  unique = foldl' (seen: item: if builtins.elem item seen then seen else seen ++ [ item ]) [ ];
 }
