@@ -13,8 +13,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use chaosrun_artifact::guest::init::builtin_programs;
 use chaosrun_artifact::guest::{self, GuestCrate};
 use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 use chaosrun_test_support::ScratchDir;
 
 use crate::program;

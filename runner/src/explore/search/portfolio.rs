@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::FaultTrigger;
 use chaosrun_language::plan::model::{
     CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
 };
 use chaosrun_language::plan::workload::SYSTEM_NODES;
-use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
 use chaosrun_protocol::{HIGHEST, LOWEST};
 use chaosrun_simulator::run::SiteVisit;

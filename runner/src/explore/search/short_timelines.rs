@@ -3,10 +3,11 @@
 //! With a workload, a fault is only judged by the final reads. Without this, each probe would pay for the
 //! rest of the load and for the whole quiet period.
 
+use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::{FaultEffect, NodeAction, ProcessAction};
 use chaosrun_language::plan::property::PropertyCheck;
 use chaosrun_language::plan::workload::SYSTEM_NODES;
-use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_language::scenario::vocab;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
