@@ -64,6 +64,7 @@ pub mod filter;
 mod input_dir;
 pub mod recording;
 pub mod starter;
+mod wrap;
 
 pub use chaosrun_checkers::property;
 pub use chaosrun_simulator::allocator;

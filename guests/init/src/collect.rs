@@ -16,9 +16,7 @@ const BYTES_MAX: u64 = 64 << 20;
 /// are usually logs.
 pub fn expose_files(patterns: &[String]) {
     // Leave most of the memory to the node's programs.
-    let max_bytes = sys::total_memory()
-        .map_or(0, |total| total / 4)
-        .min(BYTES_MAX);
+    let max_bytes = (sys::total_memory() / 4).min(BYTES_MAX);
     debugger::expose(gather(patterns, max_bytes));
 }
 

@@ -83,7 +83,7 @@ fn create_cgroup() -> io::Result<()> {
         if is_enabled && controller == "+memory" {
             fs::write(
                 format!("{CGROUP}/memory.max"),
-                sys::total_memory()?.to_string(),
+                sys::total_memory().to_string(),
             )?;
         }
     }

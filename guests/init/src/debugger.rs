@@ -178,7 +178,7 @@ pub fn expose(content: Vec<u8>) {
         })
     );
     loop {
-        sys::pause();
+        rustix::event::pause();
     }
 }
 

@@ -90,10 +90,10 @@ impl DiskFiller {
         let sysfs_dir = Path::new("/sys/fs/ext4").join(name);
         let reserve = sysfs_dir.join("reserved_clusters");
         let before = fs::read_to_string(&reserve)?.trim().to_owned();
-        let space = sys::space(&mount.path)?;
-        reserve_all(&reserve, space.blocks)?;
-        let inodes = (has_journal(&sysfs_dir) && space.free_inodes <= inodes_max())
-            .then(|| InodeHolder::take(&mount.path, space.free_inodes))
+        let space = rustix::fs::statvfs(&mount.path)?;
+        reserve_all(&reserve, space.f_blocks)?;
+        let inodes = (has_journal(&sysfs_dir) && space.f_ffree <= inodes_max())
+            .then(|| InodeHolder::take(&mount.path, space.f_ffree))
             .transpose()?;
         Ok(FilledDisk {
             reserve,
@@ -158,7 +158,7 @@ impl InodeHolder {
             }
             let _ = answer.write_all(b"!");
             loop {
-                sys::pause();
+                rustix::event::pause();
             }
         })?;
         drop(answer);

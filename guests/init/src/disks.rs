@@ -180,7 +180,7 @@ fn mount_as_volume(disk: &Mount, owner: Option<(u32, u32)>, options: &str) -> io
             path,
         )?;
     }
-    sys::sync();
+    rustix::fs::sync();
     Ok(())
 }
 

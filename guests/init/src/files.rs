@@ -7,7 +7,7 @@ use std::path::Path;
 
 use chaosrun_protocol::node::File;
 
-use crate::{report, sys};
+use crate::report;
 
 /// A file on the overlay disk that names the upgrade whose files have been written.
 const MARKER: &str = "files";
@@ -27,7 +27,7 @@ pub fn write_all(files: &[File], overlay: Option<&Path>, upgrade: &str) {
     }
     if let Some(marker) = marker.filter(|_| !already_written) {
         // A crash must not leave the marker without the files.
-        sys::sync();
+        rustix::fs::sync();
         report::attempt(
             "create the marker for written files",
             fs::write(marker, upgrade),

@@ -58,7 +58,7 @@ impl MemoryHolder {
             }
             let _ = io::Write::write_all(&mut answer, b"!");
             loop {
-                sys::pause();
+                rustix::event::pause();
             }
         })?;
         Ok(Self {

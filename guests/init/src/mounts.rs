@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 
+use rustix::mount::MountFlags;
+
 use crate::sys;
 
 /// A tmpfs, unless that would hide the guest's files or bypass a disk at `/`.
@@ -124,14 +126,14 @@ pub fn share_directory(path: &Path) -> io::Result<()> {
 
 /// Mounts a tmpfs with Docker's options, which mix mount flags with those of the file system.
 pub fn mount_tmpfs(at: &str, options: &str) -> io::Result<()> {
-    let (mut flags, mut data) = (0, Vec::new());
+    let (mut flags, mut data) = (MountFlags::empty(), Vec::new());
     for option in options.split(',') {
         match option {
-            "ro" => flags |= libc::MS_RDONLY,
-            "noexec" => flags |= libc::MS_NOEXEC,
-            "nosuid" => flags |= libc::MS_NOSUID,
-            "nodev" => flags |= libc::MS_NODEV,
-            "noatime" => flags |= libc::MS_NOATIME,
+            "ro" => flags |= MountFlags::RDONLY,
+            "noexec" => flags |= MountFlags::NOEXEC,
+            "nosuid" => flags |= MountFlags::NOSUID,
+            "nodev" => flags |= MountFlags::NODEV,
+            "noatime" => flags |= MountFlags::NOATIME,
             "" | "rw" | "exec" | "suid" | "dev" | "relatime" | "defaults" => {}
             _ => data.push(option),
         }
@@ -153,18 +155,16 @@ pub fn bind(from: &str, at: &str) -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         fs::write(path, "")?;
     }
-    sys::mount_with(from, at, "", libc::MS_BIND, "")
+    Ok(rustix::mount::mount_bind(from, at)?)
 }
 
 /// Makes a bind mount read-only.
 pub fn protect(at: &str) -> io::Result<()> {
-    sys::mount_with(
-        "",
+    Ok(rustix::mount::mount_remount(
         at,
+        MountFlags::BIND | MountFlags::RDONLY,
         "",
-        libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
-        "",
-    )
+    )?)
 }
 
 /// Gives `to` the content and mode of the directory `from`, and its owner unless that is root.

@@ -61,7 +61,7 @@ impl RootLayers<'_> {
                 self.mount_written()?;
                 self.mount_overlay((disk, DISK), &added, WRITTEN, NEW_ROOT)?;
             }
-            None => sys::mount_with(&added, NEW_ROOT, "", libc::MS_BIND, "")?,
+            None => rustix::mount::mount_bind(&*added, NEW_ROOT)?,
         }
         for (disk, sidecar) in self.sidecars {
             let (name, root) = (
@@ -152,7 +152,7 @@ impl RootLayers<'_> {
 
 /// Whether the kernel has unpacked the whole initrd. It boots on if the root tmpfs fills up.
 pub fn is_initrd_complete() -> bool {
-    let space = sys::space("/");
+    let space = rustix::fs::statvfs("/");
     // A ramfs has no limit, and reports no blocks.
-    !space.is_ok_and(|space| space.blocks > 0 && space.free_blocks == 0)
+    !space.is_ok_and(|space| space.f_blocks > 0 && space.f_bfree == 0)
 }

@@ -489,7 +489,7 @@ impl Service {
         self.has_completed = true;
         if let Some(path) = completion_marker(self.container.as_ref()) {
             report::attempt("record the end of a job", fs::write(path, ""));
-            sys::sync();
+            rustix::fs::sync();
         }
         self.report_if_ready(true);
     }

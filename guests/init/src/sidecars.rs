@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use chaosrun_protocol::port::MARKER;
 use chaosrun_protocol::setup::NodeSetup;
 
-use crate::{mounts, report, sys};
+use crate::{mounts, report};
 
 /// As many links as Linux follows.
 const MAX_LINKS: u32 = 40;
@@ -25,14 +25,7 @@ pub fn mount_system(root: &str) -> io::Result<()> {
     for path in [Path::new("/dev"), Path::new("/sys"), sdk] {
         let target = resolve(Path::new(root), path);
         fs::create_dir_all(&target)?;
-        let flags = libc::MS_BIND | libc::MS_REC;
-        sys::mount_with(
-            &path.to_string_lossy(),
-            &target.to_string_lossy(),
-            "",
-            flags,
-            "",
-        )?;
+        rustix::mount::mount_bind_recursive(path, &target)?;
     }
     fs::create_dir_all(format!("{root}/proc"))?;
     mounts::share_directory(&resolve(Path::new(root), Path::new(mounts::TMP)))

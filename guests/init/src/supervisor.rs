@@ -481,7 +481,7 @@ impl Supervisor {
             WRITE_BACK => {
                 write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())?
             }
-            _ => sys::sync(),
+            _ => rustix::fs::sync(),
         }
         Ok(true)
     }

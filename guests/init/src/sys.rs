@@ -10,6 +10,15 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::ptr;
 
+use rustix::fs::{MemfdFlags, Mode, OFlags};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::mm::{self, MapFlags, ProtFlags};
+use rustix::mount::MountFlags;
+use rustix::process::{self, Pid, WaitId, WaitIdOptions, WaitOptions, WaitStatus};
+use rustix::termios::{self, OptionalActions};
+use rustix::time::{ClockId, clock_gettime};
+use socket2::{Domain, Socket, Type};
+
 /// Converts a negative return value to the error in `errno`.
 pub fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
@@ -19,25 +28,14 @@ pub fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     }
 }
 
-fn c_string(value: &str) -> io::Result<CString> {
-    CString::new(value).map_err(|_| io::Error::from_raw_os_error(libc::EINVAL))
-}
-
 /// The PID of this process.
 pub fn pid() -> libc::pid_t {
-    // SAFETY: getpid has no arguments and cannot fail.
-    unsafe { libc::getpid() }
+    process::getpid().as_raw_pid()
 }
 
 /// Creates an anonymous file in memory.
 pub fn memory_file() -> io::Result<File> {
-    // SAFETY: the name is a static NUL-terminated string, and nothing else owns the new descriptor.
-    unsafe {
-        Ok(File::from_raw_fd(check(libc::memfd_create(
-            c"output".as_ptr(),
-            libc::MFD_CLOEXEC,
-        ))?))
-    }
+    Ok(rustix::fs::memfd_create("output", MemfdFlags::CLOEXEC)?.into())
 }
 
 /// Calls mount(2).
@@ -45,31 +43,16 @@ pub fn mount_with(
     source: &str,
     at: &str,
     kind: &str,
-    flags: libc::c_ulong,
+    flags: MountFlags,
     data: &str,
 ) -> io::Result<()> {
-    let (source, at, kind, data) = (
-        c_string(source)?,
-        c_string(at)?,
-        c_string(kind)?,
-        c_string(data)?,
-    );
-    // SAFETY: all pointers are NUL-terminated strings that outlive the call.
-    check(unsafe {
-        libc::mount(
-            source.as_ptr(),
-            at.as_ptr(),
-            kind.as_ptr(),
-            flags,
-            data.as_ptr().cast(),
-        )
-    })?;
-    Ok(())
+    let data = CString::new(data)?;
+    Ok(rustix::mount::mount(source, at, kind, flags, &*data)?)
 }
 
 /// Mounts a file system that has no device.
 pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
-    mount_with(kind, at, kind, 0, data)
+    mount_with(kind, at, kind, MountFlags::empty(), data)
 }
 
 /// Mounts the file system of a disk.
@@ -84,14 +67,18 @@ pub fn mount_disk(
         device,
         at,
         kind,
-        if read_only { libc::MS_RDONLY } else { 0 },
+        if read_only {
+            MountFlags::RDONLY
+        } else {
+            MountFlags::empty()
+        },
         options,
     )
 }
 
 /// Moves a mount and the mounts below it.
 pub fn move_mount(from: &str, to: &str) -> io::Result<()> {
-    mount_with(from, to, "", libc::MS_MOVE, "")
+    Ok(rustix::mount::mount_move(from, to)?)
 }
 
 /// Makes a mount the root of this process and its future children, as `switch_root` does. The
@@ -101,39 +88,6 @@ pub fn change_root(path: &str) -> io::Result<()> {
     move_mount(".", "/")?;
     std::os::unix::fs::chroot(".")?;
     std::env::set_current_dir("/")
-}
-
-/// Flushes all file systems, and blocks until that is done.
-pub fn sync() {
-    // SAFETY: sync has no arguments and cannot fail.
-    unsafe { libc::sync() }
-}
-
-/// The capacity of a file system.
-#[derive(Clone, Copy, Debug)]
-pub struct FilesystemSpace {
-    /// The total number of blocks.
-    pub blocks: u64,
-    /// The number of free blocks.
-    pub free_blocks: u64,
-    /// The number of free inodes.
-    pub free_inodes: u64,
-}
-
-/// The capacity of the file system at `path`.
-pub fn space(path: &str) -> io::Result<FilesystemSpace> {
-    let path = c_string(path)?;
-    // SAFETY: all zeros are a valid `statvfs`, and both pointers outlive the call.
-    let space = unsafe {
-        let mut space: libc::statvfs = mem::zeroed();
-        check(libc::statvfs(path.as_ptr(), &raw mut space))?;
-        space
-    };
-    Ok(FilesystemSpace {
-        blocks: space.f_blocks,
-        free_blocks: space.f_bfree,
-        free_inodes: space.f_ffree,
-    })
 }
 
 /// Creates an `O_TMPFILE` file in the directory `path`.
@@ -147,19 +101,12 @@ pub fn unnamed_file(path: &str) -> io::Result<File> {
 
 /// Kills a child and reaps it.
 pub fn kill_and_wait(pid: libc::pid_t) -> io::Result<()> {
-    // SAFETY: both calls take integers, and waitpid accepts a null status pointer.
-    unsafe {
-        check(libc::kill(pid, libc::SIGKILL))?;
-        while let Err(error) = check(libc::waitpid(pid, ptr::null_mut(), 0)) {
-            match error.raw_os_error() {
-                Some(libc::EINTR) => {}
-                // The child has already been reaped.
-                Some(libc::ECHILD) => break,
-                _ => return Err(error),
-            }
-        }
+    signal(pid, libc::SIGKILL)?;
+    match retry_on_intr(|| process::waitpid(Pid::from_raw(pid), WaitOptions::empty())) {
+        // Without such a child, it has already been reaped.
+        Ok(_) | Err(Errno::CHILD) => Ok(()),
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }
 
 /// Makes /dev/console the standard input, output and error.
@@ -170,11 +117,9 @@ pub fn take_console() -> io::Result<()> {
         .open("/dev/console")?;
     // Programs of any user open it again as `/dev/stdout`.
     console.set_permissions(fs::Permissions::from_mode(0o666))?;
-    for standard in 0..3 {
-        // SAFETY: the console is open, and no Rust object owns the standard descriptors.
-        check(unsafe { libc::dup2(console.as_raw_fd(), standard) })?;
-    }
-    Ok(())
+    rustix::stdio::dup2_stdin(&console)?;
+    rustix::stdio::dup2_stdout(&console)?;
+    Ok(rustix::stdio::dup2_stderr(&console)?)
 }
 
 /// Calls setrlimit(2).
@@ -197,9 +142,7 @@ pub fn open_ports(from: libc::c_ulong, count: libc::c_ulong) -> io::Result<()> {
 
 /// Sets the host name.
 pub fn set_hostname(name: &str) -> io::Result<()> {
-    // SAFETY: the pointer and the length describe the same string.
-    check(unsafe { libc::sethostname(name.as_ptr().cast(), name.len()) })?;
-    Ok(())
+    Ok(rustix::system::sethostname(name.as_bytes())?)
 }
 
 /// Adds entropy to the kernel's pool, and reseeds its generator immediately.
@@ -237,12 +180,11 @@ pub fn seed_random(seed: &[u64; 8]) -> io::Result<()> {
 
 /// Loads a kernel module with space-separated `name=value` parameters.
 pub fn load_module(file: &File, parameters: &str) -> io::Result<()> {
-    let parameters = c_string(parameters)?;
-    let (file, parameters) = (file.as_raw_fd(), parameters.as_ptr());
-    // SAFETY: the file is open, and the parameters are a NUL-terminated string.
-    let result = unsafe { libc::syscall(libc::SYS_finit_module, file, parameters, 0) };
-    check(result as libc::c_int)?;
-    Ok(())
+    Ok(rustix::system::finit_module(
+        file,
+        &CString::new(parameters)?,
+        0,
+    )?)
 }
 
 /// Sets an interface's address, netmask and MTU, and brings it up.
@@ -252,10 +194,7 @@ pub fn configure_interface(
     mask: Ipv4Addr,
     mtu: Option<u32>,
 ) -> io::Result<()> {
-    // SAFETY: socket takes only integers.
-    let socket = check(unsafe { libc::socket(libc::AF_INET, libc::SOCK_DGRAM, 0) })?;
-    // SAFETY: the descriptor was just opened, and nothing else owns it.
-    let socket = unsafe { File::from_raw_fd(socket) };
+    let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
     let control = |request: libc::c_ulong, fill: &mut dyn FnMut(&mut libc::ifreq)| {
         let mut interface = interface_request(name)?;
         fill(&mut interface);
@@ -311,29 +250,13 @@ pub fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
 
 /// CLOCK_MONOTONIC in nanoseconds.
 pub fn now_ns() -> u64 {
-    let time = clock(libc::CLOCK_MONOTONIC).unwrap_or(libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    });
+    let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
-}
-
-fn clock(clock: libc::clockid_t) -> io::Result<libc::timespec> {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: the `timespec` outlives the call.
-    check(unsafe { libc::clock_gettime(clock, &raw mut time) })?;
-    Ok(time)
 }
 
 /// CLOCK_REALTIME in nanoseconds since 1970.
 pub fn date_ns() -> i64 {
-    let time = clock(libc::CLOCK_REALTIME).unwrap_or(libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    });
+    let time = clock_gettime(ClockId::Realtime);
     time.tv_sec
         .saturating_mul(1_000_000_000)
         .saturating_add(time.tv_nsec)
@@ -447,52 +370,38 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    fn of(status: libc::c_int) -> Self {
-        if libc::WIFSIGNALED(status) {
-            Self::Signal(libc::WTERMSIG(status))
-        } else {
-            Self::Code(libc::WEXITSTATUS(status))
-        }
+    fn of((pid, status): (Pid, WaitStatus)) -> (libc::pid_t, Self) {
+        let code = Self::Code(status.exit_status().unwrap_or_default());
+        (
+            pid.as_raw_pid(),
+            status.terminating_signal().map_or(code, Self::Signal),
+        )
     }
 }
 
 /// Reaps one exited child without blocking.
 pub fn reap() -> Option<(libc::pid_t, ExitReason)> {
-    let mut status = 0;
-    // SAFETY: the status outlives the call.
-    let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-    (pid > 0).then(|| (pid, ExitReason::of(status)))
+    process::wait(WaitOptions::NOHANG).ok()?.map(ExitReason::of)
 }
 
 /// Creates a named pipe that every user can write to.
 pub fn make_pipe(path: &Path) -> io::Result<()> {
-    let name = CString::new(path.as_os_str().as_encoded_bytes())?;
-    // SAFETY: the name is NUL-terminated and outlives the call.
-    check(unsafe { libc::mkfifo(name.as_ptr(), 0o666) })?;
-    // mkfifo applied the umask, so set the mode again.
+    rustix::fs::mkfifoat(rustix::fs::CWD, path, Mode::from_raw_mode(0o666))?;
+    // The umask has applied, so set the mode again.
     fs::set_permissions(path, fs::Permissions::from_mode(0o666))
 }
 
 /// Blocks until a child exits, and reaps it. Returns `None` if there are no children.
 pub fn wait_for_child() -> Option<(libc::pid_t, ExitReason)> {
-    loop {
-        let mut status = 0;
-        // SAFETY: the status outlives the call.
-        match check(unsafe { libc::waitpid(-1, &raw mut status, 0) }) {
-            Ok(pid) => return Some((pid, ExitReason::of(status))),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(_) => return None,
-        }
-    }
+    retry_on_intr(|| process::wait(WaitOptions::empty()))
+        .ok()?
+        .map(ExitReason::of)
 }
 
 /// Makes this process the reaper of its orphaned descendants, and names it `keeper`.
 pub fn become_subreaper() -> io::Result<()> {
-    // SAFETY: this prctl option takes only integers.
-    check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) })?;
-    // SAFETY: the name is a static NUL-terminated string.
-    check(unsafe { libc::prctl(libc::PR_SET_NAME, c"keeper".as_ptr(), 0, 0, 0) })?;
-    Ok(())
+    process::set_child_subreaper(Some(process::getpid()))?;
+    Ok(rustix::thread::set_name(c"keeper")?)
 }
 
 /// Exempts this process from the OOM killer. Children that it starts later inherit the exemption.
@@ -502,19 +411,13 @@ pub fn disable_oom_kill() -> io::Result<()> {
 
 /// Whether this process has children. For init, that means whether any other user process exists.
 pub fn has_children() -> bool {
-    // SAFETY: all zeros are a valid `siginfo_t`, which outlives the call.
-    let result = unsafe {
-        let mut info: libc::siginfo_t = mem::zeroed();
-        let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
-        libc::waitid(libc::P_ALL, 0, &raw mut info, options)
-    };
-    result == 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ECHILD)
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(process::waitid(WaitId::All, options), Err(Errno::CHILD))
 }
 
 /// Blocks until the console has transmitted all pending output.
 pub fn drain_console() {
-    // SAFETY: tcdrain takes only an integer.
-    unsafe { libc::tcdrain(libc::STDOUT_FILENO) };
+    let _ = termios::tcdrain(rustix::stdio::stdout());
 }
 
 /// Blocks SIGCHLD and returns a signalfd for it.
@@ -542,9 +445,9 @@ pub fn watch_children() -> io::Result<File> {
 /// Makes the calling process the leader of a session, with no signals blocked. Called between fork and
 /// exec.
 pub fn become_session_leader() -> io::Result<()> {
+    process::setsid()?;
     // SAFETY: these calls are async-signal-safe, and the set outlives them.
     unsafe {
-        check(libc::setsid())?;
         let mut none: libc::sigset_t = mem::zeroed();
         libc::sigemptyset(&raw mut none);
         check(libc::sigprocmask(
@@ -589,32 +492,19 @@ pub fn wait_readable(files: &[RawFd], timeout_ns: Option<u64>) -> Vec<bool> {
 
 /// Puts a terminal into raw mode.
 pub fn make_raw(terminal: &File) -> io::Result<()> {
-    // SAFETY: `tcgetattr` initializes the settings, which outlive the calls.
-    unsafe {
-        let mut settings: libc::termios = mem::zeroed();
-        check(libc::tcgetattr(terminal.as_raw_fd(), &raw mut settings))?;
-        libc::cfmakeraw(&raw mut settings);
-        check(libc::tcsetattr(
-            terminal.as_raw_fd(),
-            libc::TCSANOW,
-            &raw const settings,
-        ))?;
-    }
-    Ok(())
+    let mut settings = termios::tcgetattr(terminal)?;
+    settings.make_raw();
+    Ok(termios::tcsetattr(
+        terminal,
+        OptionalActions::Now,
+        &settings,
+    )?)
 }
 
 /// Sets `O_NONBLOCK` on a file.
 pub fn make_nonblocking(file: &File) -> io::Result<()> {
-    // SAFETY: these fcntl commands take only integers.
-    unsafe {
-        let flags = check(libc::fcntl(file.as_raw_fd(), libc::F_GETFL))?;
-        check(libc::fcntl(
-            file.as_raw_fd(),
-            libc::F_SETFL,
-            flags | libc::O_NONBLOCK,
-        ))?;
-    }
-    Ok(())
+    let flags = rustix::fs::fcntl_getfl(file)?;
+    Ok(rustix::fs::fcntl_setfl(file, flags | OFlags::NONBLOCK)?)
 }
 
 /// Forks a process that runs `child` and exits with its result. The caller must be single-threaded,
@@ -631,13 +521,9 @@ pub fn fork(child: impl FnOnce() -> i32) -> io::Result<libc::pid_t> {
 }
 
 /// The total usable RAM, in bytes.
-pub fn total_memory() -> io::Result<u64> {
-    // SAFETY: all zeros are a valid `sysinfo`, which outlives the call.
-    unsafe {
-        let mut info: libc::sysinfo = mem::zeroed();
-        check(libc::sysinfo(&raw mut info))?;
-        Ok(info.totalram.saturating_mul(u64::from(info.mem_unit)))
-    }
+pub fn total_memory() -> u64 {
+    let info = rustix::system::sysinfo();
+    info.totalram.saturating_mul(u64::from(info.mem_unit))
 }
 
 /// Allocates memory and locks all of its pages until the process exits.
@@ -645,24 +531,11 @@ pub fn hold_memory(bytes: usize) -> io::Result<()> {
     // SAFETY: the kernel chooses the address, so no mapping is replaced, and the memory is never
     // accessed.
     unsafe {
-        let at = libc::mmap(
-            ptr::null_mut(),
-            bytes,
-            libc::PROT_READ | libc::PROT_WRITE,
-            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
-            -1,
-            0,
+        let (access, flags) = (
+            ProtFlags::READ | ProtFlags::WRITE,
+            MapFlags::PRIVATE | MapFlags::NORESERVE,
         );
-        if at == libc::MAP_FAILED {
-            return Err(io::Error::last_os_error());
-        }
-        check(libc::mlock(at, bytes))?;
+        let at = mm::mmap_anonymous(ptr::null_mut(), bytes, access, flags)?;
+        Ok(mm::mlock(at, bytes)?)
     }
-    Ok(())
-}
-
-/// Sleeps until a signal arrives.
-pub fn pause() {
-    // SAFETY: pause has no arguments.
-    unsafe { libc::pause() };
 }

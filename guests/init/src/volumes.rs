@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use chaosrun_protocol::setup::{VOLUME_SERVER, VOLUMES};
+use rustix::mount::MountFlags;
 
 use crate::{mounts, sys};
 
@@ -57,7 +58,13 @@ pub fn connect(own_address: Ipv4Addr) -> io::Result<()> {
     let options = format!(
         "vers=4.2,addr={VOLUME_SERVER},clientaddr={own_address},noac,lookupcache=none,noresvport"
     );
-    sys::mount_with(&format!("{VOLUME_SERVER}:/"), VOLUMES, "nfs4", 0, &options)
+    sys::mount_with(
+        &format!("{VOLUME_SERVER}:/"),
+        VOLUMES,
+        "nfs4",
+        MountFlags::empty(),
+        &options,
+    )
 }
 
 /// Mounts `source`, a volume or a path in one. At the first boot of `node`, an empty volume gets the

@@ -4,7 +4,6 @@
 //! [`DIRECTORY`], and so does this module, so that an assertion that never runs is reported.
 
 mod class;
-mod jar;
 mod python;
 #[cfg(test)]
 mod tests;
@@ -17,6 +16,7 @@ use std::path::{Path, PathBuf};
 use chaosrun_protocol::input::InputStatus;
 use chaosrun_protocol::{Kind, Message, Site};
 use chaosrun_sdk::__private::send;
+use zip::ZipArchive;
 
 pub const DIRECTORY: &str = "/opt/antithesis/catalog";
 /// The limit on a file that is read into memory: a source, a class, or an archive inside another.
@@ -145,23 +145,20 @@ impl CatalogScan {
         Ok(entries)
     }
 
-    fn archive(
-        &mut self,
-        name: &str,
-        mut file: impl Read + Seek,
-        nesting: usize,
-    ) -> io::Result<()> {
+    fn archive(&mut self, name: &str, file: impl Read + Seek, nesting: usize) -> io::Result<()> {
         if nesting > MAX_NESTING {
             return Err(io::Error::other(format!(
                 "more than {MAX_NESTING} archives are nested"
             )));
         }
-        for entry in jar::entries(&mut file)? {
+        let mut archive = ZipArchive::new(file)?;
+        for index in 0..archive.len() {
+            let entry = archive.name_for_index(index).unwrap_or_default().to_owned();
             if let Some(format @ (CatalogFormat::Class | CatalogFormat::Jar)) =
-                CatalogFormat::of(&entry.name)
+                CatalogFormat::of(&entry)
             {
-                let name = format!("{name}!/{}", entry.name);
-                let bytes = entry.read(&mut file);
+                let name = format!("{name}!/{entry}");
+                let bytes = read_entry(&mut archive, index);
                 if let Err(error) =
                     bytes.and_then(|bytes| self.content(&name, format, &bytes, nesting))
                 {
@@ -189,6 +186,19 @@ impl CatalogScan {
         self.sites.extend(sites.map_err(io::Error::other)?);
         Ok(())
     }
+}
+
+fn read_entry(archive: &mut ZipArchive<impl Read + Seek>, index: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let entry = archive.by_index(index)?;
+    check_size(entry.size() as usize)?;
+    // The declared size may be false.
+    check_size(
+        entry
+            .take(MAX_FILE_BYTES as u64 + 1)
+            .read_to_end(&mut bytes)?,
+    )?;
+    Ok(bytes)
 }
 
 fn check_size(bytes: usize) -> io::Result<usize> {

@@ -268,25 +268,15 @@ fn read_report(path: &Path) -> Option<Vec<u8>> {
         .take(MAX_CHECK_BYTES as u64 + 1)
         .read_to_end(&mut bytes)
         .ok()?;
-    let bytes = from_utf16(&bytes).map_or(bytes, String::into_bytes);
+    if let Some((encoding, _)) = encoding_rs::Encoding::for_bom(&bytes) {
+        bytes = encoding.decode(&bytes).0.into_owned().into_bytes();
+    }
     bytes
         .windows(10)
         .any(|word| word == b"<testsuite")
         .then_some(bytes)
 }
 
-/// The text of a file that starts with a byte order mark of UTF-16.
-fn from_utf16(bytes: &[u8]) -> Option<String> {
-    let (units, _) = bytes.as_chunks::<2>();
-    let decode = match units.first()? {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
-        _ => return None,
-    };
-    Some(String::from_utf16_lossy(&Vec::from_iter(
-        units[1..].iter().copied().map(decode),
-    )))
-}
 #[cfg(test)]
 mod tests {
     use super::*;

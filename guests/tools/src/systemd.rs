@@ -58,7 +58,7 @@ fn start(units: &[&str]) -> io::Result<i32> {
     configure(&units)?;
     let _ = fs::remove_file(FAILURE_FILE);
     fs::create_dir_all(CGROUP_ROOT)?;
-    if let Err(error) = sys::mount(c"cgroup2", CGROUP_ROOT)
+    if let Err(error) = sys::mount("cgroup2", CGROUP_ROOT)
         && error.raw_os_error() != Some(libc::EBUSY)
     {
         let why = format!("the kernel has no cgroup2 support; use a Debian kernel ({error})");
@@ -76,8 +76,8 @@ fn start(units: &[&str]) -> io::Result<i32> {
 /// Starts systemd as PID 1 of new namespaces, and returns its exit code.
 fn boot() -> i32 {
     let first = || {
-        let proc = sys::mount(c"proc", "/proc");
-        let mounted = proc.and_then(|()| sys::mount(c"cgroup2", "/sys/fs/cgroup"));
+        let proc = sys::mount("proc", "/proc");
+        let mounted = proc.and_then(|()| sys::mount("cgroup2", "/sys/fs/cgroup"));
         let error = mounted.err().unwrap_or_else(|| {
             let mut systemd = Command::new(SYSTEMD);
             systemd.args([&format!("--unit={TARGET}"), "--show-status=0"]);

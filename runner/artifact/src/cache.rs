@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::SystemTime;
 
+use chaosrun_files::FileAccess;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -275,14 +276,11 @@ impl ArtifactCache {
     fn write_entry(&self, entry: &CacheEntry) -> Result<(), ArtifactError> {
         let index = self.directory("index")?;
         let path = index.join(format!("{}.json", entry.name));
-        let write = || -> io::Result<()> {
-            let mut file = tempfile::NamedTempFile::new_in(&index)?;
-            serde_json::to_writer_pretty(&mut file, entry)?;
-            file.write_all(b"\n")?;
-            file.persist(&path)?;
-            Ok(())
-        };
-        write().map_err(ArtifactError::io("write", &path))
+        chaosrun_files::replace(&path, FileAccess::Private, |out| {
+            serde_json::to_writer_pretty(&mut *out, entry)?;
+            out.write_all(b"\n")
+        })
+        .map_err(ArtifactError::io("write", &path))
     }
 
     /// Removes everything and returns the number of bytes freed. Lock files stay, because another

@@ -8,6 +8,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use chaosrun_files::{FileAccess, PARTIAL_PREFIX};
+
 use crate::cache::now;
 use crate::error::ArtifactError;
 use crate::store::ArtifactStore;
@@ -72,7 +74,7 @@ impl DiskCache {
     /// The number and total size of the cached files.
     #[must_use]
     pub fn usage(&self) -> CacheUsage {
-        let files = self.files(self.suffix);
+        let files = self.files();
         CacheUsage {
             count: files.len(),
             bytes: files.iter().map(|file| file.bytes).sum(),
@@ -106,13 +108,10 @@ impl DiskCache {
         if bytes.len() as u64 > self.max_bytes {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge));
         }
-        let suffix = format!(".{PARTIAL_SUFFIX}");
-        let mut file = tempfile::Builder::new()
-            .suffix(&suffix)
-            .tempfile_in(&self.dir)?;
-        file.write_all(bytes)?;
-        file.persist(self.path(name))?;
-        let mut files = self.files(self.suffix);
+        chaosrun_files::replace(&self.path(name), FileAccess::Private, |out| {
+            out.write_all(bytes)
+        })?;
+        let mut files = self.files();
         files.sort_by_key(|file| std::cmp::Reverse(file.used));
         let mut sum = 0;
         for file in files {
@@ -122,7 +121,7 @@ impl DiskCache {
                 let _ = fs::remove_file(file.path);
             }
         }
-        for file in self.files(PARTIAL_SUFFIX) {
+        for file in files_in(&self.dir, |name| name.starts_with(PARTIAL_PREFIX)) {
             if now()
                 .duration_since(file.used)
                 .is_ok_and(|age| age > STALE_PART_AGE)
@@ -138,13 +137,11 @@ impl DiskCache {
         let _ = fs::remove_file(self.path(name));
     }
 
-    fn files(&self, suffix: &str) -> Vec<CachedFile> {
-        files(&self.dir, suffix)
+    fn files(&self) -> Vec<CachedFile> {
+        let suffix = format!(".{}", self.suffix);
+        files_in(&self.dir, |name| name.ends_with(&suffix))
     }
 }
-
-/// The extension of files that are still being written.
-const PARTIAL_SUFFIX: &str = "part";
 
 /// A cached file with its size and time of last use.
 struct CachedFile {
@@ -153,12 +150,12 @@ struct CachedFile {
     used: SystemTime,
 }
 
-fn files(dir: &Path, suffix: &str) -> Vec<CachedFile> {
+fn files_in(dir: &Path, has_name: impl Fn(&str) -> bool) -> Vec<CachedFile> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let file = |entry: fs::DirEntry| {
         let path = entry.path();
         let metadata = entry.metadata().ok()?;
-        let is_one = metadata.is_file() && path.extension().is_some_and(|e| e == suffix);
+        let is_one = metadata.is_file() && has_name(entry.file_name().to_str()?);
         is_one.then(|| CachedFile {
             path,
             bytes: metadata.len(),
@@ -212,7 +209,10 @@ mod tests {
         let (dir, cache) = test_cache();
         assert!(cache.store("large", &[0; 26]).is_err());
         assert_eq!(cache.load("large"), None);
-        let left = [("old.part", 1), ("new.part", u64::from(u32::MAX))];
+        let left = [
+            (".chaosrun-partial-old", 1),
+            (".chaosrun-partial-new", u64::from(u32::MAX)),
+        ];
         for (name, age) in left {
             fs::write(dir.path().join(name), [0; 30]).unwrap();
             used_at(&dir.path().join(name), age);
@@ -221,7 +221,7 @@ mod tests {
         cache.remove("a");
         let left = fs::read_dir(dir.path()).unwrap();
         let left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
-        assert_eq!(left, ["new.part"]);
+        assert_eq!(left, [".chaosrun-partial-new"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -107,7 +107,7 @@ pub(crate) fn read_settings(path: &Path) -> io::Result<Option<String>> {
             "it is not a regular file of at most 4 MiB",
         ));
     }
-    let text = io::read_to_string(File::open(path)?)?;
-    let text = text.trim_start_matches('\u{feff}');
-    Ok((!text.trim().is_empty()).then(|| text.to_owned()))
+    let bytes = fs::read(path)?;
+    let text = chaosrun_files::decode(&bytes)?;
+    Ok((!text.trim().is_empty()).then(|| text.into_owned()))
 }

@@ -1,11 +1,11 @@
 //! The lock file, which pins tags to digests.
 
 use std::collections::BTreeMap;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use chaosrun_files::FileAccess;
 use serde::Deserialize;
 
 use crate::error::{RegistryError, one_line};
@@ -69,15 +69,13 @@ pub(crate) fn add_pin(path: &Path, tag: &str, digest: &ContentDigest) -> io::Res
     let _ = guard.lock();
     let mut pins = read_pins(&path).map_err(io::Error::other)?;
     let pinned = pins.entry(tag.to_owned()).or_insert(digest.clone()).clone();
-    let mut file = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(directory)?;
-    writeln!(file, "{HEADER}\nversion = {VERSION}\n\n[images]")?;
-    for (tag, digest) in pins {
-        // A valid reference needs no escapes.
-        writeln!(file, "\"{tag}\" = \"{digest}\"")?;
-    }
-    file.as_file().sync_all()?;
-    file.persist(&path)?;
+    chaosrun_files::replace(&path, FileAccess::Shared, |out| {
+        writeln!(out, "{HEADER}\nversion = {VERSION}\n\n[images]")?;
+        for (tag, digest) in pins {
+            // A valid reference needs no escapes.
+            writeln!(out, "\"{tag}\" = \"{digest}\"")?;
+        }
+        chaosrun_files::sync(out)
+    })?;
     Ok(pinned)
 }

@@ -17,6 +17,5 @@ pub mod validation;
 
 use chaosrun_artifact as artifact;
 use chaosrun_checkers::property;
-use chaosrun_judge::report;
 use chaosrun_language::{plan, scenario};
 use chaosrun_outcome::outcome;

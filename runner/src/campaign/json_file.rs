@@ -13,11 +13,11 @@ const MAX_BYTES: u64 = 256 << 20;
 /// Reads an object whose `format` must be `format`. An editor may have added a byte order mark.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path, format: u32) -> io::Result<T> {
     let bytes = read_bounded(path, MAX_BYTES).map_err(io::Error::other)?;
-    let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    match serde_json::from_slice::<Value>(json)?["format"].as_u64() {
+    let json = &*chaosrun_files::decode(&bytes)?;
+    match serde_json::from_str::<Value>(json)?["format"].as_u64() {
         Some(found) if found != u64::from(format) => Err(io::Error::other(format!(
             "it has format version {found}, but this chaosrun reads version {format}"
         ))),
-        _ => Ok(serde_json::from_slice(json)?),
+        _ => Ok(serde_json::from_str(json)?),
     }
 }

@@ -14,6 +14,7 @@ use self::portability::PortabilityDiagnosis;
 use super::common::SandboxArgs;
 use super::{Exit, Failure, OrExit};
 use crate::doctor::{current_exe, diagnose};
+use crate::wrap::wrap;
 
 /// The column at which the table wraps.
 const WIDTH: usize = 100;
@@ -137,8 +138,8 @@ fn table(report: &HostDiagnosis) -> String {
             ..
         } = measurement;
         text += &format!("{:<8} {subject}\n", grade_label(*grade));
-        text += &wrapped(measured, "         ");
-        text += &wrapped(&format!("-> {consequence}"), "         ");
+        text += &wrap(&format!("{measured}\n-> {consequence}"), WIDTH, "         ");
+        text.push('\n');
     }
     let yes = |yes: bool| if yes { "yes" } else { "no" };
     let auto = match report.auto {
@@ -157,41 +158,9 @@ fn table(report: &HostDiagnosis) -> String {
     text
 }
 
-/// Wraps text at [`WIDTH`] and prefixes each line with `indent`.
-fn wrapped(text: &str, indent: &str) -> String {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let last = lines.last_mut().expect("there is always a line");
-        if !last.is_empty() && indent.len() + last.chars().count() + word.chars().count() >= WIDTH {
-            lines.push(word.to_owned());
-        } else {
-            if !last.is_empty() {
-                last.push(' ');
-            }
-            last.push_str(word);
-        }
-    }
-    lines
-        .iter()
-        .map(|line| format!("{indent}{line}\n"))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn long_texts_are_wrapped_between_words() {
-        let text = "word ".repeat(60);
-        let wrapped = wrapped(&text, "  ");
-        assert!(
-            wrapped
-                .lines()
-                .all(|line| line.len() <= WIDTH && line.starts_with("  word"))
-        );
-        assert_eq!(wrapped.split_whitespace().count(), 60);
-    }
 
     #[test]
     fn the_table_has_every_measurement_and_the_choice() {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_files::FileAccess;
 use chaosrun_language::scenario::diag::{DiagSeverity, Diags};
 use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap, read};
 use chaosrun_language::scenario::{codes, kdl, toml, toml_format};
@@ -142,11 +143,9 @@ fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
 fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     use std::io::Write;
     let path = path.canonicalize()?;
-    let dir = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(text.as_bytes())?;
-    file.as_file()
-        .set_permissions(std::fs::metadata(&path)?.permissions())?;
-    file.persist(&path)?;
-    Ok(())
+    chaosrun_files::replace(&path, FileAccess::Private, |out| {
+        out.write_all(text.as_bytes())?;
+        out.get_ref()
+            .set_permissions(path.metadata()?.permissions())
+    })
 }

@@ -20,8 +20,8 @@ static IMPORT: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 fn manifest_of(package: &Path) -> Value {
-    let text = fs::read_to_string(package.join(MANIFEST)).unwrap_or_default();
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default()
+    let bytes = fs::read(package.join(MANIFEST)).unwrap_or_default();
+    serde_json::from_str(&chaosrun_files::decode(&bytes).unwrap_or_default()).unwrap_or_default()
 }
 
 /// The installed package that `name` means in `directory`.

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use regex::{Regex, RegexBuilder};
+use globset::GlobBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 
 /// The memory limit of a compiled regular expression, in bytes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
@@ -72,16 +73,18 @@ impl NameMatcher {
         match operator {
             MatchOperator::Equals => Ok(Self::Equals(unescaped(text))),
             MatchOperator::Contains => Ok(Self::Contains(unescaped(text))),
-            MatchOperator::Glob => glob_pattern(text)
-                .map_err(|message| MatcherError {
+            MatchOperator::Glob => GlobBuilder::new(text)
+                .empty_alternates(true)
+                .build()
+                .map_err(|error| MatcherError {
                     code: "chaosrun::filter::bad_glob",
-                    message,
+                    message: error.kind().to_string(),
                     label: "in this glob".to_owned(),
                     help: "a glob supports `*`, `?`, `[a-z]`, `[!a-z]` and `{one,other}`; a \
                      backslash escapes them",
                     span: span.clone(),
                 })
-                .and_then(|pattern| Self::regex(&pattern, span)),
+                .and_then(|glob| Self::regex(&format!("(?s){}", glob.regex()), span)),
         }
     }
 
@@ -113,7 +116,7 @@ impl NameMatcher {
         match self {
             Self::Contains(part) => text.contains(part.as_str()),
             Self::Equals(whole) => text == whole,
-            Self::Pattern(regex) => regex.is_match(text),
+            Self::Pattern(regex) => regex.is_match(text.as_bytes()),
         }
     }
 }
@@ -129,62 +132,4 @@ fn unescaped(text: &str) -> String {
         }
     }
     plain
-}
-
-/// Translates a glob into an anchored regular expression.
-fn glob_pattern(glob: &str) -> Result<String, String> {
-    let mut pattern = String::from("(?s)^");
-    let mut characters = glob.chars();
-    let mut alternatives = false;
-    while let Some(character) = characters.next() {
-        match character {
-            '*' => pattern.push_str(".*"),
-            '?' => pattern.push('.'),
-            '[' => glob_class(&mut characters, &mut pattern)?,
-            '{' if alternatives => return Err("`{` cannot be nested".to_owned()),
-            '{' => {
-                alternatives = true;
-                pattern.push_str("(?:");
-            }
-            '}' if alternatives => {
-                alternatives = false;
-                pattern.push(')');
-            }
-            ',' if alternatives => pattern.push('|'),
-            '\\' => push_literal(&mut pattern, characters.next().unwrap_or('\\')),
-            _ => push_literal(&mut pattern, character),
-        }
-    }
-    if alternatives {
-        return Err("unclosed `{`".to_owned());
-    }
-    pattern.push('$');
-    Ok(pattern)
-}
-
-/// Translates a character class, starting after its `[`.
-fn glob_class(characters: &mut std::str::Chars<'_>, pattern: &mut String) -> Result<(), String> {
-    pattern.push('[');
-    let mut first = true;
-    loop {
-        match characters.next() {
-            None => return Err("unclosed `[`".to_owned()),
-            Some('!' | '^') if first => {
-                pattern.push('^');
-                continue;
-            }
-            Some(']') if first => return Err("`[]` matches nothing".to_owned()),
-            Some(']') => break,
-            Some('-') => pattern.push('-'),
-            Some(character) => push_literal(pattern, character),
-        }
-        first = false;
-    }
-    pattern.push(']');
-    Ok(())
-}
-
-fn push_literal(pattern: &mut String, character: char) {
-    let mut utf8 = [0; 4];
-    pattern.push_str(&regex::escape(character.encode_utf8(&mut utf8)));
 }

@@ -275,7 +275,7 @@ mod tests {
             "tag(/a(/)",
             "tag(/abc)",
             "node(#n[1-)",
-            "node(#{a,{b}})",
+            "node(#{a,{b})",
             "all(x)",
             "tag(a) xor tag(b)",
             "(tag(a) or tag(b)",

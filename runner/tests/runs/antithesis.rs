@@ -148,7 +148,7 @@ fn a_cataloged_assertion_fails_unless_it_is_reached() {
     let reason = result
         .exits(INCONCLUSIVE)
         .has_verdict("all evidence is read", "inconclusive");
-    assert!(reason.contains("a.jar: invalid ZIP archive"), "{reason}");
+    assert!(reason.contains("a.jar: invalid Zip archive"), "{reason}");
 }
 
 #[test]

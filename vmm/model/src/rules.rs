@@ -267,4 +267,8 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "An SQL operation is indefinite, not failed, if the check of its server's role fails after it.",
     ),
+    (
+        5,
+        "The assertion catalog reports an entry of a jar with a wrong checksum as unreadable.",
+    ),
 ];

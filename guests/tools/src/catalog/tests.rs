@@ -75,27 +75,11 @@ fn class_file() -> Vec<u8> {
 
 /// An executable jar with one compressed entry.
 fn jar_file(name: &str, content: &[u8]) -> Vec<u8> {
-    let compressed = miniz_oxide::deflate::compress_to_vec(content, 6);
-    let len = |bytes: &[u8]| (bytes.len() as u32).to_le_bytes();
-    let name = name.as_bytes();
-    let common = [
-        &[20, 0, 0, 0, 8, 0][..],
-        &[0; 8],
-        &len(&compressed),
-        &len(content),
-        &len(name),
-    ]
-    .concat();
-    let local = [b"PK\x03\x04", &common[..], name, &compressed].concat();
-    let central = [b"PK\x01\x02\0\0", &common[..], &[0; 14], name].concat();
-    let end = [
-        &b"PK\x05\x06\0\0\0\0\x01\0\x01\0"[..],
-        &len(&central),
-        &len(&local),
-        &[0; 2],
-    ]
-    .concat();
-    [b"#!/bin/sh\n".to_vec(), local, central, end].concat()
+    let mut jar = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    jar.start_file(name, zip::write::SimpleFileOptions::default())
+        .unwrap();
+    io::Write::write_all(&mut jar, content).unwrap();
+    [b"#!/bin/sh\n".to_vec(), jar.finish().unwrap().into_inner()].concat()
 }
 
 #[test]
@@ -135,7 +119,7 @@ fn links_and_nested_archives_are_followed_and_failures_are_listed() {
     for (error, cause) in
         scan.errors
             .iter()
-            .zip(["nested", "invalid ZIP", "256 MiB", "gone: No such"])
+            .zip(["nested", "invalid Zip", "256 MiB", "gone: No such"])
     {
         assert!(error.contains(cause), "{error}");
     }

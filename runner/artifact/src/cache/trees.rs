@@ -9,6 +9,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use chaosrun_files::FileAccess;
+
 use super::ArtifactCache;
 use crate::error::ArtifactError;
 use crate::tree::{TreeHashDetail, hash_tree};
@@ -77,8 +79,7 @@ fn hash_path(tree: &Path) -> PathBuf {
 }
 
 fn store_hash(tree: &Path, hash: &str) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(tree.parent().unwrap_or(tree))?;
-    file.write_all(hash.as_bytes())?;
-    file.persist(hash_path(tree))?;
-    Ok(())
+    chaosrun_files::replace(&hash_path(tree), FileAccess::Private, |out| {
+        out.write_all(hash.as_bytes())
+    })
 }

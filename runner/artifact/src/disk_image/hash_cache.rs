@@ -14,6 +14,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use chaosrun_files::FileAccess;
 use serde::{Deserialize, Serialize};
 
 use super::hash::hash_content;
@@ -174,9 +175,8 @@ fn remember(cache_dir: &Path, path: &Path, stamp: FileStamp, hash: &str) -> io::
         blake3: hash.to_owned(),
         checksum: checksum(hash),
     };
-    let mut file = tempfile::NamedTempFile::new_in(cache_dir)?;
-    serde_json::to_writer(&mut file, &entry)?;
-    file.write_all(b"\n")?;
-    file.persist(path)?;
-    Ok(())
+    chaosrun_files::replace(path, FileAccess::Private, |out| {
+        serde_json::to_writer(&mut *out, &entry)?;
+        out.write_all(b"\n")
+    })
 }

@@ -4,13 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use chaosrun_files::FileAccess;
 use thiserror::Error;
 
 use super::{ctrf, github, html, json, junit, plain};
 use crate::outcome::model::ReportDocument;
-
-/// The start of the name of a file that is still being written.
-pub const PARTIAL_PREFIX: &str = ".chaosrun-partial-";
 
 /// A report file could not be written.
 #[derive(Debug, Error)]
@@ -139,16 +137,5 @@ pub fn replace_file(
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
-    // The pid keeps concurrent runs with the same target from sharing a temporary file.
-    let mut name = std::ffi::OsString::from(format!("{PARTIAL_PREFIX}{}-", std::process::id()));
-    name.push(path.file_name().unwrap_or_default());
-    let temporary = path.with_file_name(name);
-    let mut out = BufWriter::new(File::create(&temporary)?);
-    let written = write(&mut out).and_then(|()| out.flush());
-    let moved = written.and_then(|()| fs::rename(&temporary, path));
-    if moved.is_err() {
-        // Cleanup is best effort; the original error is the one to report.
-        let _ = fs::remove_file(&temporary);
-    }
-    moved
+    chaosrun_files::replace(path, FileAccess::Shared, write)
 }

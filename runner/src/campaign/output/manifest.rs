@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use chaosrun_judge::report::write::PARTIAL_PREFIX;
+use chaosrun_files::PARTIAL_PREFIX;
 
 use super::adopt;
 use super::job_files::file_names;

@@ -102,7 +102,7 @@ codes! {
         "A file in the directory of `--write` cannot be written.",
         "Check the path, its permissions and the free space.";
     "filter::bad_glob", "invalid glob in a filterset",
-        "A `[` or `{` is unclosed, a class is empty, or braces are nested.",
+        "A bracket or brace has no partner, a range is reversed, or the glob ends with a backslash.",
         "Use `*`, `?`, `[a-z]`, `[!a-z]` and `{one,other}`. A backslash escapes them.";
     "filter::bad_regex", "invalid regular expression in a filterset",
         "The pattern has a syntax error, or needs more than 1 MiB when compiled.",

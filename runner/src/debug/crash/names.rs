@@ -4,6 +4,7 @@ use chaosrun_outcome::outcome::text::line;
 use chaosrun_outcome::outcome::time::counted;
 
 use super::{CrashStory, FileAction, FileAttribute, FileOperation, OperationForm, SpaceChange};
+use crate::wrap::wrap;
 
 /// The most operations that one sentence lists.
 const MAX_LISTED: usize = 3;
@@ -35,17 +36,7 @@ pub(super) fn listed(mut items: Vec<String>, one: &str, many: &str) -> String {
 
 /// Capitalizes a sentence, and breaks it into lines.
 pub(super) fn wrapped(sentence: &str) -> String {
-    let mut lines = vec![String::new()];
-    for word in sentence.split(' ') {
-        match lines
-            .last_mut()
-            .filter(|line| line.chars().count() + word.chars().count() < LINE_CHARS)
-        {
-            Some(line) => *line += &format!(" {word}"),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    let mut text = lines.join("\n").trim().to_owned();
+    let mut text = wrap(sentence.trim(), LINE_CHARS, "");
     text.get_mut(..1)
         .into_iter()
         .for_each(str::make_ascii_uppercase);

@@ -8,8 +8,9 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-model", &[]),
     ("chaosrun-compose", &["chaosrun-model"]),
     ("chaosrun-distributed", &[]),
+    ("chaosrun-files", &[]),
     ("chaosrun-kvm-trace", &[]),
-    ("chaosrun-registry", &[]),
+    ("chaosrun-registry", &["chaosrun-files"]),
     ("chaosrun-sandbox", &[]),
     ("chaosrun-x86", &[]),
     ("chaosrun-cpu-vendor", &[]),
@@ -40,15 +41,19 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         "chaosrun-checkers",
         &["chaosrun-language", "chaosrun-outcome", "chaosrun-protocol"],
     ),
-    ("chaosrun-judge", &["chaosrun-language", "chaosrun-outcome"]),
+    (
+        "chaosrun-judge",
+        &["chaosrun-files", "chaosrun-language", "chaosrun-outcome"],
+    ),
     (
         "chaosrun-artifact",
         &[
-            "chaosrun-registry",
-            "chaosrun-outcome",
+            "chaosrun-files",
             "chaosrun-language",
-            "chaosrun-vmm",
+            "chaosrun-outcome",
             "chaosrun-protocol",
+            "chaosrun-registry",
+            "chaosrun-vmm",
         ],
     ),
     (
@@ -57,7 +62,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-artifact",
             "chaosrun-chance",
             "chaosrun-checkers",
-            "chaosrun-judge",
+            "chaosrun-files",
             "chaosrun-language",
             "chaosrun-outcome",
             "chaosrun-protocol",
@@ -91,17 +96,18 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-allocator",
             "chaosrun-artifact",
+            "chaosrun-chance",
             "chaosrun-checkers",
-            "chaosrun-outcome",
             "chaosrun-distributed",
-            "chaosrun-sandbox",
-            "chaosrun-simulator",
+            "chaosrun-files",
             "chaosrun-judge",
             "chaosrun-kvm-trace",
             "chaosrun-language",
-            "chaosrun-vmm",
-            "chaosrun-chance",
+            "chaosrun-outcome",
             "chaosrun-protocol",
+            "chaosrun-sandbox",
+            "chaosrun-simulator",
+            "chaosrun-vmm",
         ],
     ),
     (
@@ -157,8 +163,8 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "runner/src",
-        "explore starter input_dir crash_test filter recording export debug dashboard doctor campaign boot \
-         cli",
+        "wrap explore starter input_dir crash_test filter recording export debug dashboard doctor campaign \
+         boot cli",
     ),
     (
         "runner/src/campaign",

@@ -230,9 +230,11 @@ impl RtcState {
     }
 
     pub(crate) fn validate(&self) -> Validity {
-        let has_year = self.held.is_none_or(|date| (0..=9999).contains(&date.year));
+        let has_date = self
+            .held
+            .is_none_or(|date| (0..=9999).contains(&date.year) && (1..=12).contains(&date.month));
         require(
-            has_year && self.anchor >= -NANOS_PER_SECOND,
+            has_date && self.anchor >= -NANOS_PER_SECOND,
             "the RTC's date is out of range",
         )
     }

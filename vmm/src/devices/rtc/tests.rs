@@ -93,6 +93,7 @@ fn dates_and_unix_seconds_are_inverse() {
         assert_eq!(CalendarDate::of_unix(unix), date);
         assert_eq!(date.to_unix(), unix);
     }
+    assert_eq!(date(2100, 2, 31).to_unix(), date(2100, 3, 3).to_unix());
     for day in (-700_000..2_900_000).step_by(13) {
         assert_eq!(CalendarDate::of_unix(day * 86_400).to_unix(), day * 86_400);
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use serde_json::Value;
@@ -44,7 +45,7 @@ pub(super) fn compressed(value: &Value) -> io::Result<String> {
     // Use a fast level, because the user waits for this at the end of every sweep.
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
     encoder.write_all(value.to_string().as_bytes())?;
-    Ok(base64(&encoder.finish()?))
+    Ok(BASE64_STANDARD.encode(encoder.finish()?))
 }
 
 /// Escapes text for HTML content and attributes.
@@ -67,47 +68,16 @@ pub(super) fn escaped(plain: &str) -> String {
 
 /// The Content Security Policy hash source that allows exactly this inline script or style.
 pub(super) fn source_hash(code: &str) -> String {
-    format!("'sha256-{}'", base64(&Sha256::digest(code.as_bytes())))
-}
-
-/// Base64 as in RFC 4648 §4, with padding.
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |index: usize| group.get(index).copied().map_or(0, u32::from);
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for digit in 0..4 {
-            let value = bits >> (18 - 6 * digit) & 63;
-            let shown = digit <= group.len();
-            text.push(if shown {
-                char::from(DIGITS[value as usize])
-            } else {
-                '='
-            });
-        }
-    }
-    text
+    format!(
+        "'sha256-{}'",
+        BASE64_STANDARD.encode(Sha256::digest(code.as_bytes()))
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn base64_matches_the_rfc_test_vectors() {
-        let cases = [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("foobar", "Zm9vYmFy"),
-        ];
-        for (plain, encoded) in cases {
-            assert_eq!(base64(plain.as_bytes()), encoded);
-        }
-    }
 
     #[test]
     fn a_script_is_allowed_by_its_hash() {
