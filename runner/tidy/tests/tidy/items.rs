@@ -1,4 +1,4 @@
-//! Rule: every public item is used, which rustc does not check for libraries.
+//! Rule: every public item is used. rustc does not check this, even in the internal crates.
 //!
 //! The check is by name: an item counts as used if its name appears as an identifier anywhere else.
 //! An unused item with a common name (`new`, `len`) is therefore missed, but a reported item is

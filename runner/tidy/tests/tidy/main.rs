@@ -10,6 +10,7 @@ mod allowed;
 mod columns;
 mod crates;
 mod dependencies;
+mod deprecated;
 mod evidence;
 mod exceptions;
 mod fixtures;
@@ -67,6 +68,7 @@ fn findings(sources: &Sources) -> Vec<Finding> {
         columns::findings,
         functions::findings,
         items::findings,
+        deprecated::findings,
         fixtures::findings,
         dependencies::findings,
         words::findings,
