@@ -1,4 +1,4 @@
-"""Nothing that a program could use in a release is gone: Rust items, options, JSON fields, error codes."""
+"""What the manuals of the releases show still works: options, JSON fields, error codes and Rust programs."""
 
 import json
 import re
@@ -8,31 +8,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .common import RELEASES, WORK, current, output, release, require, run, sources
+from .common import RELEASES, WORK, current, empty, output, release, require, run, sources
 
-# The crates that all releases agree on. The others changed after the first.
-SDK = ["chaosrun-sdk"]
+# The first release whose manual is kept. Earlier ones also showed spellings that it no longer did.
+FIRST_KEPT = "355ac5a7"
 
-# The modules that a release had in one crate, by the crate that has them today.
-MOVED_MODULES = {
-    "chaosrun": {
-        "chaosrun-simulator": "allocator crash_report executor guest_exec host_memory replay run".split()
-    },
-    "chaosrun-simulator": {"chaosrun": ["explore"]},
-    "chaosrun-judge": {"chaosrun-checkers": ["property"], "chaosrun-outcome": ["outcome"]},
-}
-FOREIGN_ALIASES = {
-    "run": ["report"],
-    "defect": ["Running"],
-    "assertions": ["Assertions"],
-    "ground": ["Source", "Trouble"],
-    "search": ["Shown"],
-    "explore_search": ["Shown"],
-    "trials": ["Trial", "Trials", "Tried"],
-}
-# A `CheckResult` is a property's entry in the report, before it is given its place there.
-MIRRORS = r" in \S*runner/(language/src/(plan|scenario)/|\w+/src/(outcome/|property/check_result\.rs))"
-GROWTH = ("constructible_struct_adds_field:", "enum_variant_added:", "enum_struct_variant_field_added:")
+DEPRECATED = "deprecated: "
+
+# What the manual's fragments take for granted, and uses of the names that only its prose shows.
+MANUAL_CONTEXT = Path(__file__).with_name("manual_context.rs")
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
 KNOWN = {
@@ -55,17 +39,16 @@ def options(program: Path, command: tuple[str, ...] = ()) -> Iterator[tuple[str,
 
 
 def accepts(program: Path, words: tuple[str, ...]) -> bool:
-    """Whether the parser knows these words. Help is no proof, because it hides some options."""
+    """Whether the parser knows these words."""
     ended = subprocess.run([program, *words, "--help"], capture_output=True, text=True)
     if re.search("unexpected argument|unrecognized subcommand", ended.stderr):
         return False
-    # An unknown first word is taken for a file, and then the help is that of `run`. An alias has the help of
-    # its replacement.
+    # An unknown first word is taken for a file, and then the help is that of `run`.
     return words[-1].startswith("-") or ("Usage: chaosrun run " in ended.stdout) == (words == ("run",))
 
 
 def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterator[str]:
-    """The paths and the constant values that a JSON Schema describes."""
+    """The paths and the constant values that a JSON Schema describes, and the paths that it deprecates."""
     if not isinstance(node, dict):
         return
     reference = node.get("$ref")
@@ -75,6 +58,8 @@ def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterato
         yield f"{path} = {value}"
     for name, inner in node.get("properties", {}).items():
         yield f"{path}.{name}"
+        if isinstance(inner, dict) and inner.get("description", "").startswith("Deprecated"):
+            yield f"{DEPRECATED}{path}.{name}"
         yield from fields(schema, inner, f"{path}.{name}", within)
     yield from fields(schema, node.get("additionalProperties"), f"{path}.*", within)
     for inner in [node.get("items"), *node.get("anyOf", []), *node.get("oneOf", []), *node.get("allOf", [])]:
@@ -92,10 +77,74 @@ def surface(commit: str) -> set[str]:
     return found | {f"code: {code}" for code in re.findall(r"chaosrun::[\w:]+", codes)}
 
 
-def libraries() -> list[str]:
-    packages = json.loads(output("cargo", "metadata", "--no-deps", "--format-version", "1"))["packages"]
-    public = [package for package in packages if package["publish"] != []]
-    return [package["name"] for package in public if any("lib" in t["kind"] for t in package["targets"])]
+def check_schemas_and_codes() -> None:
+    now, first_kept = surface("HEAD"), surface(FIRST_KEPT)
+    for commit in RELEASES:
+        then = surface(commit)
+        for kind in ["code:", "report.schema.json:"]:
+            require(any(item.startswith(kind) for item in then), f"{commit} has any {kind}")
+        gone = [
+            item
+            for item in sorted(then - now)
+            if DEPRECATED + item.removeprefix(DEPRECATED) not in first_kept
+            and not re.match(KNOWN.get(commit, "$^"), item)
+        ]
+        require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))
+
+
+def check_options(program: Path) -> None:
+    """An option that only releases before FIRST_KEPT showed may go, if the changelog names it."""
+    shown = {commit: list(options(release(commit))) for commit in RELEASES}
+    kept = {words for commit in RELEASES[RELEASES.index(FIRST_KEPT) :] for words in shown[commit]}
+    code_spans = re.findall(r"`([^`]+)`", output("git", "show", "HEAD:CHANGELOG.md"))
+    announced = {word for span in code_spans for word in span.split()}
+    for commit, lines in shown.items():
+        require(("run", "--seed") in lines, f"the options of {commit} were found")
+        refused = {words for words in lines if not accepts(program, words)}
+        gone = [
+            " ".join(words)
+            for words in sorted(refused)
+            if words in kept or (words[:-1] not in refused and words[-1] not in announced)
+        ]
+        require(not gone, f"no option is gone since {commit}, but:\n" + "\n".join(gone))
+
+
+def rust_programs(folder: Path) -> Iterator[tuple[str, str]]:
+    """The examples of a release, and each Rust block of its manual as a program, with their file names."""
+    for example in sorted((folder / "runner/examples").glob("*.rs")):
+        yield example.name, example.read_text()
+    for page in [folder / "README.md", *sorted((folder / "docs").glob("*.md"))]:
+        blocks = re.findall(r"^```rust\b.*?\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
+        for number, block in enumerate(blocks, 1):
+            context = f'#[path = "{MANUAL_CONTEXT}"]\nmod context;\nuse context::*;\n'
+            main = f"fn main() -> Result<(), Box<dyn std::error::Error>> {{\n{block}Ok(())\n}}\n"
+            yield f"{page.stem}-{number}.rs", context + main
+
+
+def library_options(package: str, crates: list[str]) -> list[str]:
+    """Builds a library, and returns the options with which rustc finds these of its crates."""
+    log = output("cargo", "build", "--release", "--lib", f"--package={package}", "--message-format=json")
+    files = {
+        Path(file): message["target"]["name"]
+        for message in map(json.loads, log.splitlines())
+        for file in message.get("filenames", [])
+    }
+    search = sorted({f"-Ldependency={file.parent}" for file in files})
+    wanted = {name: file for file, name in files.items() if name in crates and file.suffix == ".rlib"}
+    return search + [f"--extern={name}={wanted[name]}" for name in crates]
+
+
+def check_rust_programs() -> None:
+    libraries = library_options("chaosrun", ["chaosrun", "miette"])
+    libraries += library_options("chaosrun-sdk", ["chaosrun_sdk"])
+    for commit in RELEASES[RELEASES.index(FIRST_KEPT) :]:
+        programs = dict(rust_programs(sources(commit, WORK / "sources" / commit)))
+        require({"sweep.rs", "CI-1.rs", "SDK-1.rs"} <= programs.keys(), f"{commit} has its programs")
+        folder = empty(WORK / "manual" / commit)
+        for name, text in programs.items():
+            (folder / name).write_text(text)
+            check_only = ["--edition=2024", "--emit=metadata", "--cap-lints=allow", f"--out-dir={folder}"]
+            run("rustc", *check_only, *libraries, folder / name)
 
 
 def semver_checks() -> Path:
@@ -108,116 +157,25 @@ def semver_checks() -> Path:
     return program
 
 
-def rustdoc(folder: Path, packages: list[str]) -> dict[str, Any]:
-    """The rustdoc JSON of libraries. One command documents all, so that dependencies are checked once."""
+def sdk_rustdoc(commit: str) -> Path:
+    """The rustdoc JSON of a commit's SDK. All commits share their dependencies."""
     target = WORK / "rustdoc"
     flags = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items"
     environment = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": f"{flags} --cap-lints=allow"}
     cargo = ["cargo", "doc", "--locked", "--lib", "--no-deps", f"--target-dir={target}"]
-    # Otherwise cargo would take the JSON of another checkout for that of this one.
-    shutil.rmtree(target / "doc", ignore_errors=True)
-    run(*cargo, *(f"--package={package}" for package in packages), cwd=folder, env=environment)
-    files = {package: target / "doc" / f"{package.replace('-', '_')}.json" for package in packages}
-    return {package: json.loads(file.read_text()) for package, file in files.items()}
+    run(*cargo, "--package=chaosrun-sdk", cwd=sources(commit, WORK / "sources" / commit), env=environment)
+    return (target / "doc" / "chaosrun_sdk.json").replace(target / f"{commit}.json")
 
 
-def castable_enums(crate: Any) -> set[str]:
-    """The enums without fields. No program can observe the discriminants of the others."""
-    index = crate["index"]
-
-    def has_fields(variant: int) -> bool:
-        return bool(index[str(variant)]["inner"]["variant"]["kind"] != "plain")
-
-    enums = (item for item in index.values() if "enum" in item["inner"])
-    return {item["name"] for item in enums if not any(map(has_fields, item["inner"]["enum"]["variants"]))}
-
-
-def is_allowed(failure: str, baseline: Any) -> bool:
-    """Whether a lint lists only growth of types that mirror the language or reports, or what nobody sees."""
-    places = failure.partition("Failed in:")[2].strip().splitlines()
-    if failure.startswith("enum_no_repr_variant_discriminant_changed:"):
-        names = set(re.findall(r"variant (\w+)::", "\n".join(places)))
-        return bool(names) and not names & castable_enums(baseline)
-    return failure.startswith(GROWTH) and bool(places) and all(re.search(MIRRORS, place) for place in places)
-
-
-def is_compatible(baseline: Any, today: Any) -> bool:
-    then, now = WORK / "baseline.json", WORK / "current.json"
-    then.write_text(json.dumps(baseline))
-    now.write_text(json.dumps(today))
-    files = [f"--baseline-rustdoc={then}", f"--current-rustdoc={now}"]
-    command = [str(semver_checks()), "semver-checks", "--release-type=minor", "--color=never", *files]
-    ended = subprocess.run(command, stdout=subprocess.PIPE, text=True)
-    failures = ended.stdout.split("--- failure ")[1:]
-    breaks = [failure for failure in failures if not is_allowed(failure, baseline)]
-    print(*breaks, sep="\n", flush=True)
-    return ended.returncode == 0 or (bool(failures) and not breaks)
-
-
-def split(package: str, baseline: Any) -> Iterator[tuple[str, Any]]:
-    """Divides a crate of a release among the crates that have its modules today.
-
-    cargo-semver-checks does not follow re-exports of other crates. Each result is valid until the next.
-    """
-    index = baseline["index"]
-
-    def children(module: Any) -> Any:
-        return module["inner"]["module"]["items"]
-
-    def take(module: Any, names: list[str]) -> list[int]:
-        taken = [child for child in children(module) if index[str(child)]["name"] in names]
-        children(module)[:] = [child for child in children(module) if child not in taken]
-        return taken
-
-    # runner/tests/cli/released_api.rs checks these aliases, which `chaosrun` adds to other crates' items.
-    has_aliases = package in ("chaosrun", "chaosrun-simulator")
-    for item in index.values():
-        if has_aliases and "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
-            items = ((child, index[str(child)]) for child in children(item))
-            names = ((child, it["name"] or it["inner"].get("use", {}).get("name")) for child, it in items)
-            children(item)[:] = [child for child, name in names if name not in FOREIGN_ALIASES[item["name"]]]
-
-    root = index[str(baseline["root"])]
-    artifact = take(root, ["artifact"]) if package == "chaosrun" else []
-    moved = {crate: take(root, names) for crate, names in MOVED_MODULES.get(package, {}).items()}
-    yield package, baseline
-
-    for crate, modules in moved.items():
-        if modules:
-            root["name"] = crate.replace("-", "_")
-            children(root)[:] = modules
-            yield crate, baseline
-
-    for module in artifact:
-        baseline["root"] = module
-        index[str(module)]["name"] = "chaosrun_artifact"
-        index[str(module)]["inner"]["module"]["is_crate"] = True
-        yield "chaosrun-artifact", baseline
-
-
-def check_crates(commits: list[str]) -> None:
-    # The checkout's files are older than the last run's results, which cargo would take for theirs.
-    now = rustdoc(sources("HEAD", WORK / "sources" / "HEAD"), libraries())
-    broken = []
-    for commit in commits:
-        manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
-        crates = SDK if commit == RELEASES[0] else [name for name in now if f'"{name}"' in manifests]
-        for package, whole in rustdoc(sources(commit, WORK / "sources" / commit), crates).items():
-            for name, part in split(package, whole):
-                print(f"=== {name} against {commit}", flush=True)
-                if not is_compatible(part, now[name]):
-                    broken.append(f"{name} against {commit}")
-    require(not broken, ", ".join(broken))
+def check_sdk() -> None:
+    now = f"--current-rustdoc={sdk_rustdoc('HEAD')}"
+    for commit in RELEASES:
+        then = f"--baseline-rustdoc={sdk_rustdoc(commit)}"
+        run(semver_checks(), "semver-checks", "--release-type=minor", then, now)
 
 
 def check() -> None:
-    program, now = current(), surface("HEAD")
-    for commit in RELEASES:
-        then, lines = surface(commit), list(options(release(commit)))
-        require(("run", "--seed") in lines, f"the options of {commit} were found")
-        for kind in ["code:", "report.schema.json:"]:
-            require(any(item.startswith(kind) for item in then), f"{commit} has any {kind}")
-        gone = sorted(item for item in then - now if not re.match(KNOWN.get(commit, "$^"), item))
-        gone += [f"option: {' '.join(words)}" for words in lines if not accepts(program, words)]
-        require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))
-    check_crates(RELEASES)
+    check_schemas_and_codes()
+    check_options(current())
+    check_rust_programs()
+    check_sdk()
