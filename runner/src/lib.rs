@@ -28,43 +28,102 @@
 //! Errors have a class, and a stable code that `chaosrun explain` describes:
 //!
 //! ```
-//! use chaosrun::campaign::{Campaign, CampaignOptions, ErrorClass};
+//! use chaosrun::campaign::{Campaign, CampaignOptions, ErrorClass, RunOptions};
 //!
 //! let campaign = Campaign::new(CampaignOptions::default());
-//! let error = campaign.open_recording("missing.crr").unwrap_err();
-//! assert_eq!(error.class(), ErrorClass::Usage);
+//! let error = campaign.run(&[], &RunOptions::default()).unwrap_err();
+//! assert_eq!(error.class(), ErrorClass::NothingSelected);
 //! ```
 //!
 //! # Entry points
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`campaign`] | **Start here.** Runs, sweeps, searches, minimization, replay and snapshots. |
-//! | [`scenario`], [`plan`] | The scenario language and its compiled form. |
-//! | [`outcome`], [`property`], [`report`] | Verdicts, property checkers and report formats. |
-//! | [`recording`] | The file formats of recordings and snapshots. |
-//! | [`debug`] | The time-travel debugger and the analysis of failures. |
-//! | [`explore`], [`executor`] | The search's state machine, and the workers that execute its requests. |
-//! | [`run`] | A single simulation: run loop, fault injector and checkers. |
-//! | [`boot`] | A single machine without a scenario. |
-//! | [`artifact`] | Kernels, packages, images and their cache. |
+//! | [`campaign`] | **Start here.** Loads scenarios, and runs sweeps and searches. |
+//! | [`property`] | Custom checkers. |
 //! | [`allocator`] | The global allocator of the `chaosrun` binary. Other programs may install it. |
-//! | [`cli`] | The command line. Only this module prints results and handles Ctrl-C. |
+//! | [`cli`] | The whole command line, for a program that adds checkers to it. |
+//!
+//! The other modules hold the types in their signatures. A program that follows the manual keeps working
+//! in later releases. Members that the manual does not show can change.
 
-pub mod boot;
+mod boot;
 pub mod campaign;
 pub mod cli;
 mod crash_test;
-pub mod dashboard;
+mod dashboard;
+#[cfg(feature = "testing")]
 pub mod debug;
-pub mod doctor;
+#[cfg(not(feature = "testing"))]
+mod debug;
+mod doctor;
 pub mod explore;
 mod export;
 pub mod filter;
 mod input_dir;
+#[cfg(feature = "testing")]
 pub mod recording;
-pub mod starter;
+#[cfg(not(feature = "testing"))]
+mod recording;
+mod starter;
 mod wrap;
 
-pub use chaosrun_checkers::property;
-pub use chaosrun_simulator::allocator;
+/// A global allocator that survives a failed allocation long enough to report it.
+pub mod allocator {
+    pub use chaosrun_simulator::allocator::ReserveAllocator;
+}
+
+/// The progress display of downloads and builds.
+pub mod artifact {
+    pub use chaosrun_artifact::ArtifactProgress;
+}
+
+/// The error of a run that has no outcome.
+pub mod executor {
+    pub use chaosrun_simulator::executor::TaskError;
+}
+
+/// Reports and verdicts: the contents of `report.json`.
+pub mod outcome {
+    pub use chaosrun_outcome::outcome::{
+        EvaluationCounts, Evidence, ExplorationSummary, FileLocation, Finding, FindingKind,
+        PropertyKind, PropertyOrigin, PropertyResult, ReportDocument, ReportExitStatus, RunInfo,
+        RunReport, TimelinePoint, ToolError, Verdict,
+    };
+}
+
+/// Compiled scenarios, and the settings of a search.
+pub mod plan {
+    pub use chaosrun_language::plan::Plan;
+
+    /// The values of [`SearchOptions`](crate::campaign::SearchOptions).
+    pub mod model {
+        pub use chaosrun_language::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
+    }
+}
+
+/// Custom checkers: implement [`Checker`](property::checker::Checker) or
+/// [`HistoryAnalysis`](property::analysis::HistoryAnalysis), and call [`property::register_checker`].
+pub mod property {
+    pub use chaosrun_checkers::property::{
+        CheckResult, Observation, ObservationKind, RunEnd, RunEndKind, analysis, checker,
+        observation, register_checker,
+    };
+
+    /// The operations of a history.
+    pub mod history {
+        pub use chaosrun_checkers::property::history::{
+            ClientOperation, OperationOutcome, StepTime,
+        };
+    }
+
+    /// The arguments and results of operations.
+    pub mod json {
+        pub use chaosrun_checkers::property::json::ExactJson;
+    }
+}
+
+/// The progress and the outcome of a run.
+pub mod run {
+    pub use chaosrun_simulator::run::{RunOutcome, RunProgress};
+}

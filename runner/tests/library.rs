@@ -1,21 +1,21 @@
-//! The `campaign` API as a program uses it: sweeps, events, cancellation, replay, snapshots and errors.
+//! The `campaign` API as a program uses it: sweeps, events, cancellation, errors and custom checkers.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use chaosrun::campaign::{
-    Campaign, CampaignEvent, CampaignOptions, ErrorClass, OutputError, ReplayMode, Reproduction,
-    RunOptions, SeedChoice, SnapshotOutcome, Verification, VerifyOptions,
+    Campaign, CampaignEvent, CampaignOptions, ErrorClass, OutputError, ReplayMode, RunOptions,
+    SeedChoice,
 };
 use chaosrun::filter::SelectionArgs;
-use chaosrun_checkers::property::checker::Checker;
-use chaosrun_checkers::property::{
-    CheckResult, Observation, ObservationKind, RunEnd, register_checker,
-};
-use chaosrun_outcome::outcome::{PropertyKind, Verdict};
+use chaosrun::outcome::{PropertyKind, Verdict};
+use chaosrun::property::checker::Checker;
+use chaosrun::property::{CheckResult, Observation, ObservationKind, RunEnd, register_checker};
 use chaosrun_test_support::ScratchDir;
 use miette::Diagnostic;
+
+use crate::program;
 
 /// A temporary directory with a one-node scenario.
 struct Project(ScratchDir);
@@ -136,46 +136,13 @@ fn a_failure_is_a_result_and_its_recording_reproduces() {
     options.record = true;
     assert!(!campaign.run(&scenarios, &options).unwrap().passed());
 
-    let recording = campaign.open_recording(project.path("out")).unwrap();
-    assert_eq!(recording.reproduce().unwrap(), Reproduction::Identical);
-    let outcome = recording.replay(None).unwrap();
-    assert_eq!(
-        recording.check_replay(&outcome).unwrap(),
-        recording.recording.chain.len()
-    );
-}
-
-#[test]
-#[ignore = "merge: needs the tiny kernel"]
-fn a_run_is_deterministic_and_resumes_from_a_snapshot() {
-    let project = Project::new("no-panic");
-    let campaign = campaign();
-    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
-    let mut verify = VerifyOptions::default();
-    verify.runs = 2;
-    assert_eq!(
-        campaign.verify(&scenarios, &verify).unwrap(),
-        Verification::Identical
-    );
-
-    let options = project.options("7..7");
-    let whole = campaign
-        .run(&scenarios, &options)
-        .unwrap()
-        .document
-        .reports
-        .remove(0)
-        .run;
-    let (at_ns, file) = (whole.virtual_time_ns - 200_000_000, project.path("s.snap"));
-    let taken = campaign
-        .take_snapshot(&scenarios[0], Some(7), at_ns, &file)
+    let mut reproduce = program::command();
+    let output = reproduce
+        .arg("reproduce")
+        .arg(project.path("out"))
+        .output()
         .unwrap();
-    assert!(
-        matches!(taken, SnapshotOutcome::Saved { seed: 7, .. }),
-        "{taken:?}"
-    );
-    let resumed = campaign.run_snapshot(&file, &options).unwrap();
-    assert_eq!(resumed.document.reports[0].run.state_hash, whole.state_hash);
+    assert!(output.status.success(), "{}", program::output_text(&output));
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Campaign {
     ///
     /// # Errors
     /// Fails as [`Self::run`] does, or if the scenario is missing or has lost a part of the recorded cluster.
-    pub fn run_current(
+    pub(crate) fn run_current(
         &self,
         path: &Path,
         file: Option<&Path>,

@@ -78,7 +78,7 @@ pub enum CampaignEvent<'a> {
     BatchFinished,
     /// A search or the minimizer has made progress.
     Search(SearchEvent<'a>),
-    /// [`Campaign::verify`](super::Campaign::verify) is about to compare a run with the first one.
+    /// `chaosrun check-determinism` is about to compare a run with the first one.
     #[non_exhaustive]
     Comparing {
         /// The scenario's plan.

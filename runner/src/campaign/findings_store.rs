@@ -19,8 +19,7 @@ const FORMAT: u32 = 1;
 /// What the last campaign learned about a stored finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum FindingStatus {
+pub(crate) enum FindingStatus {
     /// It failed for the first time, or again after it had stopped failing.
     New,
     /// It had failed before, and still does.
@@ -42,8 +41,7 @@ impl FindingStatus {
 /// One cause for which a property has failed in a scenario.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct StoredFinding {
+pub(crate) struct StoredFinding {
     format: u32,
     /// A hash of the scenario, the property and the first signature, and the name of its directory.
     pub id: String,
@@ -142,7 +140,7 @@ impl FindingsStore {
     ///
     /// # Errors
     /// The directory is missing, or a finding is damaged.
-    pub fn list(&self) -> Result<Vec<StoredFinding>, CampaignError> {
+    pub(crate) fn list(&self) -> Result<Vec<StoredFinding>, CampaignError> {
         let entries = using(&self.0, |dir| {
             fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()
         })?;
@@ -169,7 +167,7 @@ impl FindingsStore {
     ///
     /// # Errors
     /// There is no such finding, or the store cannot be used.
-    pub fn suppress(&self, id: &str, reason: Option<&str>) -> Result<(), CampaignError> {
+    pub(crate) fn suppress(&self, id: &str, reason: Option<&str>) -> Result<(), CampaignError> {
         let finding = self.list()?.into_iter().find(|finding| finding.id == id);
         let finding = finding.ok_or_else(|| FindingsStoreError::Unknown(id.to_owned()));
         self.write(&StoredFinding {

@@ -17,7 +17,7 @@ impl Campaign {
     ///
     /// # Errors
     /// There is no shard, the shards belong to different campaigns, or as [`Campaign::run`].
-    pub fn merge(
+    pub(crate) fn merge(
         &self,
         dirs: &[impl AsRef<Path>],
         options: &RunOptions,

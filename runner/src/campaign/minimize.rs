@@ -35,8 +35,7 @@ use crate::recording::{Recording, resolve_path};
 
 /// Options of [`Campaign::minimize`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MinimizeOptions {
+pub(crate) struct MinimizeOptions {
     /// The property to minimize. By default, every property that failed in the recording.
     pub property: Option<String>,
     /// A new file that also receives the first finding's scenario, for use as a regression test. The
@@ -101,7 +100,7 @@ impl Campaign {
     /// # Errors
     /// The recording cannot be used, no matching property failed in it, `options` sets a seed, or the output
     /// cannot be written.
-    pub fn minimize(
+    pub(crate) fn minimize(
         &self,
         path: &Path,
         minimize: &MinimizeOptions,

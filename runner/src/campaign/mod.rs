@@ -1,4 +1,4 @@
-//! The high-level API: load scenarios, run sweeps and searches, write reports, and replay recordings.
+//! The high-level API: load scenarios, run sweeps and searches, and write reports.
 //!
 //! Everything starts from a [`Campaign`], which holds the settings that its operations share. The
 //! `chaosrun` command line is a thin layer over it.
@@ -7,13 +7,8 @@
 //! |---|---|
 //! | compile scenario files | [`Campaign::load`] |
 //! | run each seed and write reports | [`Campaign::run`] |
-//! | search for failures | [`Campaign::search`], [`Campaign::resume`] |
-//! | reduce a failure to the faults that it needs | [`Campaign::minimize`] |
-//! | use many machines | [`CampaignOptions::remote`], [`Campaign::work`], [`Campaign::merge`] |
-//! | check determinism | [`Campaign::verify`] |
-//! | replay a recording | [`Campaign::open_recording`], [`OpenRecording::reproduce`] |
-//! | check a fix against recorded faults | [`Campaign::run_current`] |
-//! | save and resume a run | [`Campaign::take_snapshot`], [`Campaign::run_snapshot`] |
+//! | search for failures | [`Campaign::search`] |
+//! | use many machines | [`CampaignOptions::remote`] |
 //!
 //! This module prints nothing and installs no signal handler. Progress arrives as [`CampaignEvent`]s, and
 //! a flag cancels running work. A failed property is a result, not a [`CampaignError`].
@@ -41,6 +36,7 @@ pub(crate) mod files;
 mod finding;
 mod findings_store;
 mod fix_check;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub(crate) mod host;
 mod images;
@@ -61,7 +57,10 @@ pub(crate) mod recording;
 mod rehearsal;
 mod remote;
 mod repeats;
+#[cfg(feature = "testing")]
 pub mod report;
+#[cfg(not(feature = "testing"))]
+pub(crate) mod report;
 mod resume;
 mod run;
 mod run_options;
@@ -82,23 +81,25 @@ mod sweep;
 mod sweep_start;
 mod variations;
 mod verify;
-pub mod whatif;
+pub(crate) mod whatif;
 
 pub use chaosrun_distributed::ServerOptions;
+pub use chaosrun_vmm::engine::EngineOptions;
 pub use check::CheckedFile;
 pub use context::{BootMode, Campaign, CampaignOptions, RemoteOptions};
 pub use error::{CampaignError, ErrorClass};
 pub use event::CampaignEvent;
-pub use findings_store::{FindingStatus, FindingsStore, StoredFinding};
+pub use findings_store::FindingsStore;
+pub(crate) use findings_store::StoredFinding;
 pub use load::SeedChoice;
-pub use minimize::MinimizeOptions;
+pub(crate) use minimize::MinimizeOptions;
 pub use output::OutputError;
-pub use recording::{OpenRecording, Reproduction};
-pub use remote::WorkOptions;
-pub use resume::ResumeOptions;
+pub(crate) use recording::{OpenRecording, Reproduction};
+pub(crate) use remote::WorkOptions;
+pub(crate) use resume::ResumeOptions;
 pub use run_options::{ReplayMode, RunOptions, RunResults};
 pub use scenario::SelectedScenario;
 pub use search::SearchOptions;
 pub use search_event::SearchEvent;
-pub use snapshot::SnapshotOutcome;
-pub use verify::{Verification, VerifyOptions};
+pub(crate) use snapshot::SnapshotOutcome;
+pub(crate) use verify::{Verification, VerifyOptions};

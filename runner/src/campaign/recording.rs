@@ -90,7 +90,7 @@ struct RecordingWriteError {
 }
 
 /// A recording whose boot images have been restored, so that it can be replayed.
-pub struct OpenRecording {
+pub(crate) struct OpenRecording {
     /// The contents of the file.
     pub recording: Recording,
     pub(crate) campaign: Campaign,
@@ -109,7 +109,7 @@ pub struct OpenRecording {
 
 /// The result of [`OpenRecording::reproduce`]. A replay whose state hashes differ is an error instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reproduction {
+pub(crate) enum Reproduction {
     /// All state hashes and verdicts equal the recorded ones.
     Identical,
     /// All state hashes are equal, but the named properties now have different verdicts.
@@ -125,7 +125,10 @@ impl Campaign {
     ///
     /// # Errors
     /// Fails if the file is not a recording, its images are unavailable, or this host cannot run it.
-    pub fn open_recording(&self, path: impl AsRef<Path>) -> Result<OpenRecording, CampaignError> {
+    pub(crate) fn open_recording(
+        &self,
+        path: impl AsRef<Path>,
+    ) -> Result<OpenRecording, CampaignError> {
         self.open_recording_with(path.as_ref(), None)
     }
 

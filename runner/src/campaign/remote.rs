@@ -14,7 +14,7 @@ use chaosrun_distributed::{
 };
 
 pub(super) use self::dispatch::Dispatcher;
-pub use self::worker::WorkOptions;
+pub(crate) use self::worker::WorkOptions;
 use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::model::EngineSetting;

@@ -31,8 +31,7 @@ use crate::recording::{self, Recording, resolve_path};
 
 /// New limits for a resumed search. `None` keeps the limit that the search had.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ResumeOptions {
+pub(crate) struct ResumeOptions {
     /// The total number of rounds, including those already completed.
     pub rounds: Option<u64>,
     /// Stop after this many findings. Zero means no limit.
@@ -93,7 +92,7 @@ impl Campaign {
     ///
     /// # Errors
     /// `dir` has no usable checkpoint, the scenario is no longer available, or as [`Campaign::search`].
-    pub fn resume(
+    pub(crate) fn resume(
         &self,
         dir: &Path,
         limits: &ResumeOptions,

@@ -66,7 +66,7 @@ pub(crate) enum SnapshotUseError {
 
 /// The result of [`Campaign::take_snapshot`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotOutcome {
+pub(crate) enum SnapshotOutcome {
     /// The file was written.
     Saved {
         /// The run's seed.
@@ -84,7 +84,7 @@ impl Campaign {
     ///
     /// # Errors
     /// Fails if the run cannot execute or ends before that time, or if the file cannot be written.
-    pub fn take_snapshot(
+    pub(crate) fn take_snapshot(
         &self,
         scenario: &SelectedScenario,
         seed: Option<u64>,
@@ -131,7 +131,7 @@ impl Campaign {
     ///
     /// # Errors
     /// Fails as [`Self::run`] does, or if the snapshot is unusable or its replay diverges or is stopped.
-    pub fn run_snapshot(
+    pub(crate) fn run_snapshot(
         &self,
         path: &Path,
         options: &RunOptions,

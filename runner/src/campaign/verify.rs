@@ -37,8 +37,7 @@ enum VerifyScenarioError {
 
 /// The options of [`Campaign::verify`]. Start from the default and assign fields.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct VerifyOptions {
+pub(crate) struct VerifyOptions {
     /// The number of runs of each scenario; by default 10.
     pub runs: u32,
     /// The seed; by default the scenario's first.
@@ -59,7 +58,7 @@ impl Default for VerifyOptions {
 
 /// The result of [`Campaign::verify`]. Runs that differ are an error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verification {
+pub(crate) enum Verification {
     /// All runs of each scenario were identical.
     Identical,
     /// A run was cancelled or reached a limit. The runs before it were identical.
@@ -73,7 +72,7 @@ impl Campaign {
     ///
     /// # Errors
     /// Fails with [`ErrorClass::Nondeterminism`] if two runs differ, or if a run cannot execute.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         scenarios: &[SelectedScenario],
         options: &VerifyOptions,

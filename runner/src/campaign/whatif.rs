@@ -27,7 +27,7 @@ struct UnwritableRerun {
 }
 
 /// The unchanged replay of a recording, from which modified runs are derived.
-pub struct WhatIfBaseline<'a> {
+pub(crate) struct WhatIfBaseline<'a> {
     /// The events and verdicts of the original run.
     pub outcome: RunOutcome,
     /// Its faults, in order.
@@ -36,7 +36,7 @@ pub struct WhatIfBaseline<'a> {
 }
 
 /// A finished rerun with changes.
-pub struct ModifiedRun<'a> {
+pub(crate) struct ModifiedRun<'a> {
     /// Its events and verdicts.
     pub outcome: RunOutcome,
     source: &'a OpenRecording,

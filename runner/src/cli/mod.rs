@@ -79,7 +79,7 @@ mod verify;
 mod whatif;
 mod worker;
 
-pub use exit::{Exit, Failure, OrExit};
+pub(crate) use exit::{Exit, Failure, OrExit};
 
 use chaosrun_language::scenario::source::is_loadable;
 use chaosrun_simulator::crash_report;

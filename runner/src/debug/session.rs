@@ -50,6 +50,7 @@ pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;
 use files::{GuestFileCache, OwnedLookup};
 pub(crate) use files::{SymbolizedElf, demangled, source_path};
+#[cfg(feature = "testing")]
 pub(crate) use gdb::GdbStream;
 pub(crate) use native::StoreWorkload;
 pub use output::DebugOutput;

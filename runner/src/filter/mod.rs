@@ -15,8 +15,7 @@ mod seeds;
 mod selection;
 
 pub(crate) use chaosrun_simulator::shard::ShardId;
-pub use error::FilterError;
-pub use expression::{FilterPredicate, FilterSubject, Filterset};
+pub(crate) use expression::FilterSubject;
 pub use partition::{Partition, PartitionError};
 pub use seeds::{SeedRange, SeedRangeError};
-pub use selection::{ScenarioSelector, SelectionArgs};
+pub use selection::SelectionArgs;

@@ -36,7 +36,7 @@ pub struct ScenarioSelector {
 }
 
 impl SelectionArgs {
-    /// The selection that `-E` and `--partition` would give. [`Self::parse`] validates the filtersets.
+    /// The selection that `-E` and `--partition` would give. Loading scenarios validates the filtersets.
     #[must_use]
     pub const fn new(filtersets: Vec<String>, partition: Option<Partition>) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl SelectionArgs {
     ///
     /// # Errors
     /// The error of the first invalid filterset.
-    pub fn parse(&self) -> Result<ScenarioSelector, FilterError> {
+    pub(crate) fn parse(&self) -> Result<ScenarioSelector, FilterError> {
         let filters: Result<Vec<Filterset>, FilterError> = self
             .filtersets
             .iter()

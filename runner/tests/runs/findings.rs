@@ -5,8 +5,7 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use chaosrun::campaign::{
-    Campaign, CampaignEvent, CampaignOptions, ErrorClass, ResumeOptions, RunOptions, SearchEvent,
-    SearchOptions,
+    Campaign, CampaignEvent, CampaignOptions, ErrorClass, RunOptions, SearchEvent, SearchOptions,
 };
 use chaosrun::recording::{self, Recording};
 use chaosrun_outcome::outcome::Verdict;
@@ -177,7 +176,7 @@ fn a_recording_has_events_and_reproduce_detects_changed_hashes_and_verdicts() {
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
-fn the_library_searches_and_resumes_like_the_command_line() {
+fn the_library_searches_like_the_command_line() {
     let project = maze(r#"mode="inputs" rounds=200"#);
     let result = project.run(&[]);
     result.exits(PROPERTY_FAILED);
@@ -207,10 +206,7 @@ fn the_library_searches_and_resumes_like_the_command_line() {
     let first = std::mem::take(&mut *events.lock().unwrap());
     assert_eq!(first, ["started", "round", "round", "finished"]);
 
-    let mut limits = ResumeOptions::default();
-    limits.rounds = Some(200);
-    let results = campaign.resume(&dir, &limits, &RunOptions::default());
-    let results = results.unwrap();
+    let results = search(200, None).unwrap();
     assert!(events.lock().unwrap().ends_with(&["found", "finished"]));
     assert_eq!(results.document.reports[0].findings.len(), 1);
     assert!(dir.join("findings/001/scenario.kdl").is_file());

@@ -41,8 +41,7 @@ const CANCELLED: &str = "cancelled";
 
 /// The options of [`Campaign::work`]. Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct WorkOptions {
+pub(crate) struct WorkOptions {
     /// The name that coordinators show; by default the host's name and the process ID.
     pub name: Option<String>,
     /// Return after this long without a job; by default never.
@@ -55,7 +54,7 @@ impl Campaign {
     ///
     /// # Errors
     /// The first connection fails, or a coordinator rejects this worker.
-    pub fn work(
+    pub(crate) fn work(
         &self,
         server: &ServerOptions,
         options: &WorkOptions,
