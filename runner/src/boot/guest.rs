@@ -33,7 +33,6 @@ pub(crate) const DEFAULT_CMDLINE: &str = "console=ttyS0 panic=-1";
 
 /// The configuration of a single machine. Start from [`new`](Self::new) and assign fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MachineOptions {
     /// A kernel's name or path, as for [`ArtifactStore::kernel`](chaosrun_artifact::ArtifactStore::kernel).
     /// [`boot`](super::boot) also takes the path of a machine snapshot, and then ignores the other fields.
@@ -60,29 +59,8 @@ pub struct MachineOptions {
     pub model: MachineModel,
 }
 
-impl MachineOptions {
-    /// A machine with 256 MiB of RAM and one vCPU on the exact engine, with seed 0.
-    #[must_use]
-    pub fn new(kernel: impl Into<String>) -> Self {
-        Self {
-            kernel: kernel.into(),
-            initrd: None,
-            memory: 256 << 20,
-            vcpus: 1,
-            cmdline: DEFAULT_CMDLINE.to_owned(),
-            seed: 0,
-            interleave: Interleaving::default(),
-            engine: MachineEngine::Exact,
-            pin: None,
-            avx2: None,
-            model: MachineModel::NEWEST,
-        }
-    }
-}
-
 /// The requested execution engine of a single machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum MachineEngine {
     /// KVM if the probes of `chaosrun doctor` recommend it, or else the emulator.
     Auto,
@@ -257,7 +235,7 @@ impl LoadedGuest {
     pub(super) fn machine(&self, spec: &MachineSpec) -> Result<Machine, CampaignError> {
         let options = self.engine_options;
         let initrd = self.initrd.as_deref();
-        let config = spec.config_for(self.options.model, options, &self.kernel_bytes, initrd);
+        let config = spec.config(self.options.model, options, &self.kernel_bytes, initrd);
         Machine::new(&config).map_err(|source| boot_refused(&self.options.kernel, source))
     }
 }

@@ -69,7 +69,7 @@ impl CrashReplayer<'_> {
 
     fn session(&self) -> Option<DebugSession<'_>> {
         let mut observer = ReplayInterrupter(self.campaign.start_running());
-        DebugSession::with_lookup(
+        DebugSession::new(
             self.setup(self.plan)?,
             self.cached_start(1),
             TerminalStyle::PLAIN,

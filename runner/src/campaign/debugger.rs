@@ -132,7 +132,7 @@ impl OpenRecording {
         let setup = self.run_setup(&recording.plan, &recording.tape)?;
         let programs = Box::new(|guest: &str| self.program(guest));
         let mut observer = ReplayInterrupter(campaign.start_running());
-        let mut session = DebugSession::with_lookup(
+        let mut session = DebugSession::new(
             setup,
             self.replayer().cached_start(self.jobs()),
             style,

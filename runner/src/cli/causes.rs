@@ -153,7 +153,7 @@ impl CausesArgs {
         } else {
             print_required_faults(&singles, pairs);
             if let Some(cause) = &curve.root_cause {
-                print(&format!("\n{}", cause.render_with(&preemptions)));
+                print(&format!("\n{}", cause.render(&preemptions)));
             }
         }
         Ok(())

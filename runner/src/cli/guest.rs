@@ -90,14 +90,3 @@ impl MachineArgs {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_line_has_the_defaults_of_the_library() {
-        let args = MachineArgs::of("tiny".to_owned(), None, None);
-        assert_eq!(args.into_options(), MachineOptions::new("tiny"));
-    }
-}

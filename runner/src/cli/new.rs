@@ -20,7 +20,7 @@ pub(super) struct NewArgs {
 impl NewArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let dir = &self.dir;
-        let name = starter::write_in(dir, self.language).or_exit(Exit::Usage)?;
+        let name = starter::write(dir, self.language).or_exit(Exit::Usage)?;
         let what = match self.language {
             StarterLanguage::Rust => {
                 "a counter that loses acknowledged writes, and a client that checks it"

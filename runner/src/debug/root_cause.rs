@@ -280,11 +280,7 @@ impl RootCause {
 
     /// Renders the result for the terminal.
     #[must_use]
-    pub fn render(&self) -> String {
-        self.render_with(&Preemptions::new())
-    }
-
-    pub(crate) fn render_with(&self, preemptions: &Preemptions) -> String {
+    pub(crate) fn render(&self, preemptions: &Preemptions) -> String {
         let (from, to) = self.span_ns;
         let mut out = format!(
             "The failure became likely between {} s and {} s. The random decisions in that interval were \

@@ -47,8 +47,7 @@ use chaosrun_vmm::world::InFlightInfo;
 use clap::Parser;
 use commands::{DebugCommand, PromptLine};
 pub(crate) use crash::ExplainedCrash;
-pub use files::ProgramLookup;
-use files::{GuestFileCache, OwnedLookup};
+use files::{GuestFileCache, ProgramLookup};
 pub(crate) use files::{SymbolizedElf, demangled, source_path};
 #[cfg(feature = "testing")]
 pub(crate) use gdb::GdbStream;
@@ -95,25 +94,15 @@ pub struct DebugSession<'a> {
 
 impl<'a> DebugSession<'a> {
     /// Executes the run once, then seeks to its first failure, or else to its end. `programs` finds
-    /// the debug symbols of guests' programs.
+    /// the debug symbols of guests' programs, and `start` saves the start-up.
     ///
     /// # Errors
     /// The simulation failed.
     pub fn new(
         setup: RunSetup<'a>,
-        style: TerminalStyle,
-        programs: ProgramLookup<'a>,
-        watch: &mut dyn RunObserver,
-    ) -> Result<Self, RunError> {
-        Self::with_lookup(setup, None, style, Box::new(programs), watch)
-    }
-
-    /// Like [`new`](Self::new), but the session owns the lookup function, and `start` saves start-up.
-    pub(crate) fn with_lookup(
-        setup: RunSetup<'a>,
         start: Option<chaosrun_simulator::run::CachedStart>,
         style: TerminalStyle,
-        programs: OwnedLookup<'a>,
+        programs: ProgramLookup<'a>,
         watch: &mut dyn RunObserver,
     ) -> Result<Self, RunError> {
         let plan = setup.plan;

@@ -80,15 +80,6 @@ pub enum CheckpointError {
         /// The file's format version.
         found: u32,
     },
-    /// No longer returned: a search continues under its own machine model.
-    #[error(
-        "the checkpoint was written by another build of chaosrun ({version}), whose machines \
-         may behave differently"
-    )]
-    Machines {
-        /// The version of chaosrun that wrote the file.
-        version: String,
-    },
     /// The checksum does not match.
     #[error("the checkpoint is damaged: its checksum does not match")]
     Damaged,

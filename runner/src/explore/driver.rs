@@ -19,20 +19,11 @@ pub type RoundCallback<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
 
 /// Advances `search` until `on_round` or `stop` gives a reason to stop, and returns that reason. However it
 /// stops, the search can be continued later, on any executor for the same cluster, with the same results.
+/// `on_branch` is called after each branch.
 ///
 /// # Errors
 /// A world failed.
 pub fn drive_search(
-    search: &mut Search,
-    executor: &mut dyn Executor<BranchRequest>,
-    on_round: RoundCallback<'_>,
-    stop: StopCheck<'_>,
-) -> Result<String, TaskError> {
-    drive_observed(search, executor, on_round, &|_| {}, stop)
-}
-
-/// Like [`drive_search`], and calls `on_branch` after each branch.
-pub fn drive_observed(
     search: &mut Search,
     executor: &mut dyn Executor<BranchRequest>,
     on_round: RoundCallback<'_>,

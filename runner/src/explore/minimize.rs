@@ -182,23 +182,12 @@ pub type CandidateTester<'a, E> = &'a mut dyn FnMut(&[Reproducer]) -> Result<Bat
 /// the failure.
 ///
 /// `may_move` allows retiming the faults and shortening the run. Pass false for a property that is
-/// checked long after the faults, which could fail merely because it was given less time.
+/// checked long after the faults, which could fail merely because it was given less time. A timeline
+/// that has a `dense` layout first loses whole spans of its time.
 ///
 /// # Errors
 /// Returns the tester's error.
 pub fn minimize<E>(
-    from: Reproducer,
-    may_move: bool,
-    reproduces: CandidateTester<'_, E>,
-) -> Result<Option<Minimized>, E> {
-    minimize_timeline(from, may_move, None, reproduces)
-}
-
-/// Like [`minimize`], but a timeline that has a `dense` layout first loses whole spans of its time.
-///
-/// # Errors
-/// Returns the tester's error.
-pub fn minimize_timeline<E>(
     from: Reproducer,
     may_move: bool,
     dense: Option<&DenseLayout>,

@@ -21,18 +21,6 @@ pub(super) struct FilterErrorDetails {
     pub(super) filterset: String,
 }
 
-impl FilterError {
-    /// The stable diagnostic code, such as `chaosrun::filter::unknown_predicate`.
-    pub fn code(&self) -> &'static str {
-        self.0.code
-    }
-
-    /// The byte range of the error in the filterset.
-    pub fn span(&self) -> Range<usize> {
-        self.0.span.clone()
-    }
-}
-
 impl Diagnostic for FilterError {
     fn code<'a>(&'a self) -> Option<Box<dyn std::fmt::Display + 'a>> {
         Some(Box::new(self.0.code))

@@ -69,21 +69,10 @@ impl MachineSpec {
         format!("kernel {hash} memory {memory} vcpus {vcpus} seed {seed} {interleaving:?}")
     }
 
-    /// Like [`MachineSpec::config_for`], with machine model 1.
-    #[must_use]
-    pub fn config<'a>(
-        &self,
-        engine_options: EngineOptions,
-        kernel: &'a [u8],
-        initrd: Option<&'a [u8]>,
-    ) -> MachineConfig<'a> {
-        self.config_for(MachineModel::V1, engine_options, kernel, initrd)
-    }
-
     /// The VMM configuration for this machine. `kernel` and `initrd` are used only for a fresh
     /// boot.
     #[must_use]
-    pub fn config_for<'a>(
+    pub fn config<'a>(
         &self,
         model: MachineModel,
         engine_options: EngineOptions,
@@ -221,7 +210,7 @@ impl MachineSnapshot {
         &self,
         engine_options: EngineOptions,
     ) -> Result<(Machine, MachineEventLog), MachineSnapshotError> {
-        let config = (self.hardware).config_for(self.model, engine_options, &[], None);
+        let config = (self.hardware).config(self.model, engine_options, &[], None);
         let mut input = zstd::Decoder::new(&self.state[..])?;
         let mut length = [0; 8];
         input.read_exact(&mut length)?;

@@ -33,7 +33,7 @@ pub(crate) use file::{read_bounded, write_atomically};
 pub(crate) use objects::share;
 
 use chaosrun_artifact::node_image::NodeImage;
-use chaosrun_artifact::provenance::{PinnedPackages, Provenance};
+use chaosrun_artifact::provenance::PinnedPackages;
 use chaosrun_language::plan::lock::LockSubject;
 use chaosrun_language::plan::model::Artifact;
 use chaosrun_language::plan::{Plan, PlanOrigins};
@@ -234,8 +234,9 @@ impl Recording {
     ///
     /// # Errors
     /// Fails if the images are too large, or if a disk's backing file has changed.
+    #[cfg(feature = "testing")]
     pub fn pack(&mut self, images: &[NodeImage]) -> Result<(), RecordingFileError> {
-        self.embed(&Bundle::build(images, &Provenance::default())?);
+        self.embed(&Bundle::build(images, &Default::default())?);
         Ok(())
     }
 

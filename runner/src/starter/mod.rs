@@ -81,12 +81,7 @@ fn files(name: &str) -> Vec<(PathBuf, String)> {
 ///
 /// # Errors
 /// The name is invalid, or the directory is not empty or not writable.
-pub fn write(dir: &Path) -> Result<String, StarterError> {
-    write_in(dir, StarterLanguage::Rust)
-}
-
-/// Like [`write()`], for the project in any language.
-pub(crate) fn write_in(dir: &Path, language: StarterLanguage) -> Result<String, StarterError> {
+pub(crate) fn write(dir: &Path, language: StarterLanguage) -> Result<String, StarterError> {
     let name = dir.file_name().unwrap_or_default();
     let name = name.to_string_lossy().into_owned();
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
@@ -122,7 +117,7 @@ mod tests {
     fn invalid_names_and_used_directories_are_refused() {
         let parent_dir = tempfile::tempdir().unwrap();
         for name in ["1st", "a b", "ä", ".hidden", ".."] {
-            let error = write(&parent_dir.path().join(name)).unwrap_err();
+            let error = write(&parent_dir.path().join(name), StarterLanguage::Rust).unwrap_err();
             assert!(
                 matches!(error, StarterError::Name { .. }),
                 "{name}: {error}"
@@ -130,10 +125,16 @@ mod tests {
         }
         let used = parent_dir.path().join("used");
         fs::write(&used, "").unwrap();
-        assert!(matches!(write(&used), Err(StarterError::Exists { .. })));
+        assert!(matches!(
+            write(&used, StarterLanguage::Rust),
+            Err(StarterError::Exists { .. })
+        ));
         fs::remove_file(&used).unwrap();
         fs::create_dir(&used).unwrap();
-        assert_eq!(write(&used).unwrap(), "used");
-        assert!(matches!(write(&used), Err(StarterError::Exists { .. })));
+        assert_eq!(write(&used, StarterLanguage::Rust).unwrap(), "used");
+        assert!(matches!(
+            write(&used, StarterLanguage::Rust),
+            Err(StarterError::Exists { .. })
+        ));
     }
 }

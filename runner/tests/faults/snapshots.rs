@@ -270,7 +270,7 @@ fn search_of(
     let tape = spec.tape.without_boot_seed();
     let mut search = Search::new(settings, tape, root.ready_ns, &root.observed);
     let mut enough = |search: &Search| (search.rounds.len() == rounds).then(String::new);
-    drive_search(&mut search, executor, &mut enough, &|| None).unwrap();
+    drive_search(&mut search, executor, &mut enough, &|_| {}, &|| None).unwrap();
     search
 }
 
@@ -444,7 +444,7 @@ fn a_panic_in_a_branch_is_an_error_of_the_search() {
         let mut search = search_of(&mut executor, (spec, &root), 1, 100 * MILLI);
         // The workers poll this.
         let stop = || panic!("a bug");
-        let ended = drive_search(&mut search, &mut executor, &mut |_| None, &stop);
+        let ended = drive_search(&mut search, &mut executor, &mut |_| None, &|_| {}, &stop);
         assert_eq!(ended.unwrap_err().to_string(), "the run panicked: a bug");
     });
 }

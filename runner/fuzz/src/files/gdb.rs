@@ -38,8 +38,9 @@ pub fn session(input: &[u8]) -> FuzzResult<String> {
     let world = world(plan, images, tape, HostResources::default())?;
     let mut session = DebugSession::new(
         RunSetup { plan, tape, world },
+        None,
         TerminalStyle::PLAIN,
-        &|_| None,
+        Box::new(|_| None),
         &mut NoopObserver,
     )?;
     session.seek_to(0)?;

@@ -133,6 +133,7 @@ pub fn advance(search: &mut Search, branches: u64, reply: Option<&str>) -> FuzzR
         search,
         &mut InventingExecutor { reply, rng },
         &mut on_round,
+        &|_| {},
         &|| None,
     )?;
     summarize(search);

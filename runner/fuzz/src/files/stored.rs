@@ -14,6 +14,7 @@ use chaosrun_simulator::run::{RunOutcome, SnapshotRequest};
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use chaosrun_vmm::envelope::EnvelopeFormat;
 use chaosrun_vmm::machine::{Interleaving, Machine};
+use chaosrun_vmm::model::MachineModel;
 use tempfile::NamedTempFile;
 
 use super::FuzzResult;
@@ -103,7 +104,8 @@ fn snapshot_machine() -> FuzzResult<OpenedFile> {
         interleaving: Interleaving::Random { min: 10, max: 100 },
         seed: 1,
     };
-    let mut machine = Machine::new(&spec.config(EngineOptions::default(), &kernel(), None))?;
+    let mut machine =
+        Machine::new(&spec.config(MachineModel::V1, EngineOptions::default(), &kernel(), None))?;
     let snapshot = MachineSnapshot::new(spec, &mut machine, &MachineEventLog::new(true))?;
     OpenedFile::written_by(|path| snapshot.write(path))
 }

@@ -31,9 +31,7 @@ use crate::campaign::remote::Dispatcher;
 use crate::campaign::variations::phase_start;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::burst::CrashBurst;
-use crate::explore::minimize::{
-    BatchOutcome, DenseLayout, Minimized, minimize_frugally, minimize_timeline,
-};
+use crate::explore::minimize::{BatchOutcome, DenseLayout, Minimized, minimize, minimize_frugally};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
 
 /// The extra time that a trial gets to fail after its last fault, in nanoseconds.
@@ -253,7 +251,7 @@ impl FindingMinimizer<'_> {
                     &mut test,
                 )?
             }
-            _ => minimize_timeline(from, tail_ns.is_some(), dense.as_ref(), &mut test)?,
+            _ => minimize(from, tail_ns.is_some(), dense.as_ref(), &mut test)?,
         };
         if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
             let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);

@@ -29,7 +29,7 @@ use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::driver::RoundCallback;
-use crate::explore::driver::drive_observed;
+use crate::explore::driver::drive_search;
 use crate::explore::islands::epoch::EpochExecutor;
 use crate::explore::islands::schedule::IslandProgress;
 use crate::explore::search::portfolio::Portfolio;
@@ -138,7 +138,7 @@ impl<'a> SearchSession<'a> {
         } else {
             let reason = self.run_rounds(&mut search, None, |search, on_round| {
                 let mut executor = Dispatcher::new(fleet, spec, &mut executor);
-                drive_observed(search, &mut executor, on_round, &on_branch, &stop)
+                drive_search(search, &mut executor, on_round, &on_branch, &stop)
                     .map_err(|error| failed(sweep, error))
             })?;
             (reason, executor.cache_misses())

@@ -21,21 +21,18 @@ const MATCHES_MAX: usize = 8;
 const KALLSYMS: &str = "/proc/kallsyms";
 
 /// Maps a guest's name to the host path of its program with debug information.
-pub type ProgramLookup<'a> = &'a dyn Fn(&str) -> Option<PathBuf>;
-
-/// A [`ProgramLookup`] that the session owns.
-pub(crate) type OwnedLookup<'a> = Box<dyn Fn(&str) -> Option<PathBuf> + 'a>;
+pub type ProgramLookup<'a> = Box<dyn Fn(&str) -> Option<PathBuf> + 'a>;
 
 /// A cache of the files and ELF binaries read from guests.
 pub(super) struct GuestFileCache<'a> {
-    programs: OwnedLookup<'a>,
+    programs: ProgramLookup<'a>,
     /// File contents by node and path; `None` if the file was unreadable.
     read: BTreeMap<(usize, String), Option<Rc<Vec<u8>>>>,
     binaries: BTreeMap<(usize, String), Option<Rc<SymbolizedElf>>>,
 }
 
 impl<'a> GuestFileCache<'a> {
-    pub fn new(programs: OwnedLookup<'a>) -> Self {
+    pub fn new(programs: ProgramLookup<'a>) -> Self {
         Self {
             programs,
             read: BTreeMap::new(),

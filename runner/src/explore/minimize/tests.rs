@@ -56,7 +56,7 @@ fn minimized_with(
             .position(&reproduces)
             .map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     };
-    let Ok(found) = minimize(reproducer(faults(count)), may_move, &mut first);
+    let Ok(found) = minimize(reproducer(faults(count)), may_move, None, &mut first);
     found
 }
 
@@ -134,7 +134,7 @@ fn unneeded_redraws_targets_and_duration_are_removed() {
     let reproduces = |one: &Reproducer| {
         needed.iter().all(|it| one.redraws.contains(it)) && one.faults.iter().flatten().any(hits)
     };
-    let Ok(found) = minimize::<Infallible>(from, false, &mut |batch| {
+    let Ok(found) = minimize::<Infallible>(from, false, None, &mut |batch| {
         Ok(batch
             .iter()
             .position(reproduces)
@@ -254,7 +254,7 @@ fn an_exhausted_budget_leaves_the_result_incomplete() {
             _ => all.map_or(BatchOutcome::None, BatchOutcome::Reproduces),
         })
     };
-    let Ok(found) = minimize(reproducer(faults(5)), true, &mut reproduces);
+    let Ok(found) = minimize(reproducer(faults(5)), true, None, &mut reproduces);
     let found = found.expect("the original reproduces");
     assert_eq!((nodes(&found.difference).len(), found.complete), (5, false));
 }
@@ -314,7 +314,7 @@ fn a_dense_timeline_loses_spans_and_follows_its_leader_to_another_replica() {
         Ok(found.map_or(BatchOutcome::None, BatchOutcome::Reproduces))
     };
     let from = reproducer((0..50).map(fault).collect());
-    let Ok(found) = minimize_timeline(from, false, Some(&layout), &mut first);
+    let Ok(found) = minimize(from, false, Some(&layout), &mut first);
     let smallest = found.unwrap().difference;
     assert_eq!(nodes(&smallest), ["n1"]);
     assert!(smallest.duration_ns < 8_000_000_000, "{smallest:?}");
