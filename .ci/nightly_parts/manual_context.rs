@@ -12,31 +12,31 @@ use chaosrun::property::analysis::{HistoryAnalysis, HistoryFindings};
 use chaosrun::property::checker::Checker;
 use chaosrun::property::history::ClientOperation;
 use chaosrun::property::{CheckResult, Observation, RunEnd, register_checker};
-pub use chaosrun_sdk::history;
+pub(crate) use chaosrun_sdk::history;
 
-pub const acked: u64 = 1;
-pub const stored: u64 = 1;
-pub const leader_changed: bool = true;
-pub const index: u64 = 1;
-pub const replicas: [&str; 2] = ["n1", "n2"];
-pub const process: u64 = 0;
-pub const server: Server = Server;
+pub(crate) const acked: u64 = 1;
+pub(crate) const stored: u64 = 1;
+pub(crate) const leader_changed: bool = true;
+pub(crate) const index: u64 = 1;
+pub(crate) const replicas: [&str; 2] = ["n1", "n2"];
+pub(crate) const process: u64 = 0;
+pub(crate) const server: Server = Server;
 
-pub struct Server;
+pub(crate) struct Server;
 
-pub enum Error {
+pub(crate) enum Error {
     Refused,
     TimedOut,
 }
 
 impl Server {
-    pub fn write(&self, _key: &str, _value: u64) -> Result<(), Error> {
+    pub(crate) fn write(&self, _key: &str, _value: u64) -> Result<(), Error> {
         Ok(())
     }
 }
 
 #[derive(Clone)]
-pub struct LedgerAnalysis;
+pub(crate) struct LedgerAnalysis;
 
 impl HistoryAnalysis for LedgerAnalysis {
     fn analyze(&self, _: &[ClientOperation], _is_complete: bool) -> HistoryFindings {

@@ -59,8 +59,7 @@ pub struct CurvePoint {
     pub failed: u64,
     /// The number of conclusive runs.
     pub runs: u64,
-    /// The number of runs that were [not fully checked](chaosrun_simulator::run::BranchOutcome::unchecked_reason), and
-    /// so may have violated it unnoticed.
+    /// The number of runs that were not fully checked, and so may have violated it unnoticed.
     #[serde(rename = "unjudged")]
     pub inconclusive: u64,
 }

@@ -162,7 +162,7 @@ pub struct Search {
     draws: StreamState,
     #[serde(default)]
     failures: FailureLog,
-    /// The first timeline with each [route](chaosrun_simulator::run::outside_changes::OutsideChangeProbe::routes).
+    /// The first timeline with each route of an `OutsideChangeProbe`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outside_routes: BTreeMap<u64, Witness>,
     /// Set if this search plans no branches itself, but combines the reports of islands.

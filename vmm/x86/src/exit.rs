@@ -29,7 +29,8 @@ pub enum CpuExit {
 /// An instruction, or a use of one, that this CPU does not implement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error(
-    "vCPU {vcpu} executed {description} ({bytes:02x?}) at {rip:#x} in {bits}-bit mode, which is not implemented"
+    "vCPU {vcpu} executed {description} ({bytes:02x?}) at {rip:#x} in {bits}-bit mode, which is \
+     not implemented"
 )]
 pub struct Unimplemented {
     /// The index of the virtual CPU.

@@ -34,11 +34,6 @@ impl WatchSet {
     /// The maximum number of watchpoints, one per debug address register.
     pub const DATA_MAX: usize = 4;
 
-    /// Whether the set contains only write watchpoints.
-    pub fn is_write_only(&self) -> bool {
-        self.code.is_empty() && self.data.iter().all(|data| !data.reads)
-    }
-
     /// The debug register values that implement the watchpoints (Intel SDM vol. 3, 18.2).
     fn registers(&self) -> [u64; 8] {
         let mut registers = [0; 8];

@@ -87,8 +87,8 @@ pub struct BranchSummary {
     pub assertions: AssertionCounts,
     /// The properties that are certainly violated, each with the time of its violation.
     pub failures: BTreeMap<String, u64>,
-    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unchecked_reason`], or a check
-    /// of a history or of recovery that could not be decided.
+    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unchecked_reason`], or a
+    /// check of a history or of recovery that could not be decided.
     #[serde(rename = "unjudged")]
     pub unchecked_reason: Option<String>,
     /// The properties that are inconclusive although the run is complete.

@@ -7,7 +7,7 @@ use super::cycles::CycleSearch;
 use super::graph::EdgeBudget;
 use super::levels::{Guarantee, Isolation, IsolationViolations, TxnOrder};
 use super::registers::RegisterVersions;
-use super::txn::{JsonInterner, ListTransaction, ParsedHistory, TxnModel};
+use super::txn::{ParsedHistory, TxnModel};
 use super::writes::WriteIndex;
 use super::{conflicts, lists, order};
 pub use crate::property::analysis::Anomaly;
@@ -18,28 +18,6 @@ use crate::property::analysis::HistoryFindings;
 const MAX_TAIL_EDGES: usize = 1_000_000;
 /// The additional such edges for each step of a transaction, so that length alone never reaches the limit.
 const EDGES_PER_STEP: usize = 8;
-
-/// Returns the most severe anomaly that `level` forbids, if list-append transactions contain one.
-///
-/// # Errors
-/// Returns the reason if the history is undecidable: a value was appended twice, the graph is too large, or
-/// the level needs sessions, which only [`check_history`](super::check_history) knows.
-pub fn find_anomaly(
-    txns: &[ListTransaction],
-    names: &JsonInterner,
-    level: ConsistencyLevel,
-) -> Result<Option<Anomaly>, String> {
-    if super::levels::guarantee(level).1 == TxnOrder::Session {
-        return Err("the transactions' sessions are unknown".to_owned());
-    }
-    let history = ParsedHistory {
-        model: TxnModel::List,
-        txns,
-        names,
-        sessions: &Vec::from_iter(0..txns.len()),
-    };
-    most_severe(find_all(history, level)?)
-}
 
 pub(super) fn most_severe(findings: HistoryFindings) -> Result<Option<Anomaly>, String> {
     match (findings.anomalies.into_iter().next(), findings.undecided) {
