@@ -11,9 +11,11 @@ mod tests;
 
 use std::fmt::Write;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Args, Command, CommandFactory};
 
 use self::layout::{GROUPS, REWORDED, SHORT_GROUPS, SHORT_OPTIONS};
+use super::common::SandboxArgs;
+use super::files::BuildArgs;
 use super::{Cli, exit};
 
 const USAGE: &str = "chaosrun <COMMAND>, or chaosrun <FILE>... for `run`";
@@ -33,7 +35,11 @@ Environment:
 
 /// The command-line definition with the help layout applied.
 pub(super) fn command() -> Command {
-    let root = Cli::command().mut_subcommands(|command| arrange(command, ""));
+    // Most commands take these options, also before their name.
+    let shared = SandboxArgs::augment_args(BuildArgs::augment_args(Command::new("")));
+    let root = Cli::command()
+        .args(shared.get_arguments())
+        .mut_subcommands(|command| arrange(command, ""));
     let header = root.get_styles().get_header();
     let short = format!(
         "{}\n{EXAMPLES}\n\n{MORE_COMMANDS}",

@@ -286,6 +286,7 @@ fn exit_at_once() -> ! {
 /// Parses the command line, including the subcommands' rules that clap cannot express.
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut command = Cli::command();
+    let args = with_options_behind_command(&command, args);
     // Only help needs the layout, so it is not built for a valid command line.
     let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
         help::command()
@@ -303,6 +304,22 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         }
     }
     Cli::from_arg_matches(&matches)
+}
+
+/// Moves the options that precede a subcommand behind it, so that it decides whether it takes them.
+fn with_options_behind_command(root: &clap::Command, mut args: Vec<OsString>) -> Vec<OsString> {
+    let words = args.get_mut(1..).unwrap_or_default();
+    let is_option = |word: &&OsString| word.as_encoded_bytes().starts_with(b"-");
+    let options = words.iter().take_while(is_option).count();
+    let (mut command, mut end) = (root, options);
+    while let Some(inner) = words
+        .get(end)
+        .and_then(|word| command.find_subcommand(word))
+    {
+        (command, end) = (inner, end + 1);
+    }
+    words[..end].rotate_left(options);
+    args
 }
 
 /// The width of stdout in columns, if it is a terminal.
@@ -419,6 +436,18 @@ mod tests {
                 "{options}"
             );
         }
+    }
+
+    #[test]
+    fn options_may_precede_a_command_that_takes_them() {
+        let parsed = |line| parse(words(line)).map(|cli| format!("{cli:?}"));
+        assert_eq!(
+            parsed("chaosrun --no-build -v --no-sandbox snapshot take a.kdl --at 1s -o a").unwrap(),
+            parsed("chaosrun snapshot take a.kdl --at 1s -o a --no-build -v --no-sandbox").unwrap()
+        );
+        assert!(parsed("chaosrun --no-sandbox check a.kdl").is_err());
+        let help = parsed("chaosrun --no-build --help").unwrap_err();
+        assert!(help.to_string().contains("--no-sandbox"), "{help}");
     }
 
     #[test]
