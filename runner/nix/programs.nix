@@ -129,6 +129,7 @@ let
     common
     // {
       pname = "chaosrun";
+      buildType = "dist";
       cargoBuildFlags = [ "--package=chaosrun" ];
       env.CHAOSRUN_INIT = "${guests}/bin/chaosrun-init";
       nativeBuildInputs = [
