@@ -19,6 +19,7 @@ mod mirrors;
 mod pure_commands;
 pub mod released;
 mod released_campaigns;
+mod released_clusters;
 mod released_crash_tests;
 mod sandbox;
 mod scenario_commands;

@@ -16,7 +16,7 @@ fn projects() -> impl Iterator<Item = TestDir> {
 }
 
 /// Runs a command with the user's cache, which usually has the kernel already.
-fn run_linux(dir: &TestDir, args: &[&str]) -> Output {
+pub(super) fn run_linux(dir: &TestDir, args: &[&str]) -> Output {
     let mut command = dir.command(args);
     match std::env::var_os("XDG_CACHE_HOME") {
         Some(cache) => command.env("XDG_CACHE_HOME", cache),

@@ -14,8 +14,8 @@ mkdir -- "$work" "$target"
 # A partial set of fixtures would be mistaken for a whole one.
 trap '(($? == 0)) || rm -rf -- "$target"; rm -rf -- "$work"' EXIT
 cd -- "$work"
-export XDG_CACHE_HOME=$work/cache
-cp -- "$here"/{scenario,plan}.kdl .
+export XDG_CACHE_HOME=${XDG_CACHE_HOME:-$work/cache}
+cp -- "$here"/{scenario,plan,cluster}.kdl "$here/compose.yaml" .
 gcc -nostdlib -static -s -Wl,-N,-Ttext=0x100000,--build-id=none,--no-warn-rwx-segments \
     -o guest.elf "$here/guest.s"
 chmod -x guest.elf
@@ -79,3 +79,21 @@ done
 grep 'faults left' crash-test.log
 cp --parents --recursive -- crash-suppressed crash-test/{input/{scenario.kdl,options.json},checkpoint.json,start.snap} \
     "$target"
+
+# A dense timeline as the search has found it, and the regression test that it becomes.
+"$chaosrun" lock cluster.kdl
+fails explore cluster.kdl --techniques dense --out dense
+grep -q 'dense=#true' dense/findings/001/scenario.kdl
+fails minimize dense/findings/001 --keep kept.kdl
+cp --parents -- {cluster,kept}.kdl{,.lock} dense/findings/001/{recording.crr,scenario.kdl} "$target"
+
+# An unfinished search with lag roots. Partitions alone lose nothing.
+sed 's/,power-loss//' cluster.kdl >lag.kdl
+"$chaosrun" explore lag.kdl --techniques dense,lag --rounds 1 --out lag || (($? == 5))
+grep -q '"roots":\[{' lag/checkpoint.json
+cp --parents -- lag.kdl lag/{checkpoint.json,command.json,start.snap} "$target"
+
+# A finding of a Compose stack.
+"$here/busybox-image.sh"
+PATH=$work:$PATH CHAOSRUN_CONTAINER_ENGINE=docker fails explore compose.yaml --out stack
+cp --parents -- compose.yaml stack/findings/001/{recording.crr,scenario.kdl} "$target"
