@@ -5,5 +5,9 @@
 mod source_hash;
 
 fn main() {
-    source_hash::export("CHAOSRUN_DRIVING", &["src/run"]);
+    source_hash::export(
+        "CHAOSRUN_DRIVING",
+        &["src/run", "../faults/src", "../policies/src"],
+    );
+    source_hash::export("CHAOSRUN_POLICIES", &["../faults/src", "../policies/src"]);
 }

@@ -94,6 +94,7 @@ fn simulate(compiled: &CompiledPlan) -> f64 {
     let setup = RunSetup {
         plan: &compiled.plan,
         tape: &tape,
+        recorded: None,
         world: world(compiled, &tape, HostResources::default()),
     };
     let mut sampler = LoadSampler::default();

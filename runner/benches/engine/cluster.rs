@@ -67,6 +67,7 @@ fn once(compiled: &CompiledPlan) -> Vec<Sample> {
     let setup = RunSetup {
         plan: &compiled.plan,
         tape: &tape,
+        recorded: None,
         world: world(compiled, &tape, HostResources::default()),
     };
     let mut watch = Stopwatch::default();

@@ -82,6 +82,7 @@ fn once(compiled: &CompiledPlan, jobs: usize) -> (Duration, Option<u128>) {
         plan: &compiled.plan,
         images: &images,
         tape: &Tape::new(1),
+        recorded: None,
         engine_options: EngineOptions::default(),
         captures: None,
         boots: &BootCache::disabled(),

@@ -7,6 +7,7 @@ pub mod allocator;
 pub mod atomic_file;
 pub mod crash_report;
 pub mod executor;
+pub mod fault_text;
 pub mod guest_exec;
 pub mod host_memory;
 pub mod kdl_writer;

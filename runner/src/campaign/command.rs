@@ -213,5 +213,7 @@ pub(super) fn first_checkpoint(scenario: &SelectedScenario, seed: u64) -> Search
         seed,
         explore: plan.explore.clone().unwrap_or_else(default_explore),
         search: None,
+        policies: chaosrun_simulator::run::policies_id(plan).to_owned(),
+        kept_findings: 0,
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use chaosrun_judge::report::terminal::TerminalStyle;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::{FaultEffect, ProcessAction};
-use chaosrun_simulator::replay::timeline::observe::SharedProbe;
 use chaosrun_simulator::run;
+use chaosrun_simulator::run::probes::SharedProbe;
 
 use super::debugger::replay_failed;
 use super::monitor::ReplayInterrupter;
@@ -89,11 +89,13 @@ impl OpenRecording {
             0 => self.recording.tape.clone(),
             _ => run::tape(plan, self.recording.tape.seed().wrapping_add(number)),
         };
-        let mut setup = self.run_setup(plan, &tape)?;
+        let is_replay = number == 0 && *plan == self.recording.plan;
+        let mut setup =
+            self.run_setup(plan, &tape, self.recording.faults().filter(|_| is_replay))?;
         (0..plan.nodes.len()).for_each(|node| setup.world.set_probe(node, probe.handle()));
         let outcome = run::run(setup, &mut ReplayInterrupter(self.campaign.start_running()))
             .map_err(replay_failed)?;
-        if number == 0 && *plan == self.recording.plan {
+        if is_replay {
             self.check_replay(&outcome)?;
         }
         self.campaign.require_finished(&outcome)

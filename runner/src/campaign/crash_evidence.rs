@@ -10,8 +10,9 @@ use chaosrun_language::plan::model::{EngineSetting, Filesystem};
 use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_outcome::outcome::model::{Evidence, RunReport};
 use chaosrun_outcome::outcome::{Finding, Verdict};
-use chaosrun_simulator::replay::timeline::observe::SharedProbe;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::run::cluster::{self, HostResources};
+use chaosrun_simulator::run::probes::SharedProbe;
 use chaosrun_simulator::run::{CachedStart, RunOutcome, RunSetup};
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
@@ -30,6 +31,8 @@ pub(super) struct CrashReplayer<'a> {
     pub campaign: &'a Campaign,
     pub plan: &'a Plan,
     pub tape: Tape,
+    /// The faults of `plan`, if they come from a recording.
+    pub recorded: Option<RecordedFaults<'a>>,
     pub images: &'a [NodeImage],
     pub engine_options: EngineOptions,
     pub boots: &'a BootCache,
@@ -63,6 +66,7 @@ impl CrashReplayer<'_> {
         Some(RunSetup {
             plan,
             tape: &self.tape,
+            recorded: self.recorded.filter(|_| plan == self.plan),
             world: world?.ok()?,
         })
     }
@@ -168,6 +172,7 @@ impl Sweep<'_> {
             campaign: self.campaign,
             plan: self.selected.plan(),
             tape: chaosrun_simulator::run::tape(self.selected.plan(), self.seeds[0]),
+            recorded: self.recorded,
             images: self.images,
             engine_options: self.engine_options,
             boots: self.boots,

@@ -6,6 +6,7 @@ use chaosrun_language::plan::model::{GuestSource, NodeSpec};
 use chaosrun_language::plan::workload::DRIVER_DISK;
 use chaosrun_language::plan::{Plan, PlanOrigins};
 use chaosrun_outcome::outcome::model::HostTiming;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::run::cluster::{self, ClusterError, HostResources};
 use chaosrun_simulator::run::{RunError, RunSetup};
 use chaosrun_vmm::tape::Tape;
@@ -98,6 +99,7 @@ impl OpenRecording {
         &self,
         plan: &'a Plan,
         tape: &'a Tape,
+        recorded: Option<RecordedFaults<'a>>,
     ) -> Result<RunSetup<'a>, CampaignError> {
         let resources = HostResources {
             engine_options: self.campaign.options().engine,
@@ -108,7 +110,12 @@ impl OpenRecording {
             .map_err(|source| SessionStartError::Cluster { source })
             .classify(ErrorClass::Host)?;
         world.set_jobs(self.jobs());
-        Ok(RunSetup { plan, tape, world })
+        Ok(RunSetup {
+            plan,
+            tape,
+            recorded,
+            world,
+        })
     }
 
     /// Whether this is a finding whose faults the minimizer has finished with.
@@ -129,7 +136,7 @@ impl OpenRecording {
         let recording = &self.recording;
 
         campaign.note(&format!("replaying {}", run_label(recording)));
-        let setup = self.run_setup(&recording.plan, &recording.tape)?;
+        let setup = self.run_setup(&recording.plan, &recording.tape, recording.faults())?;
         let programs = Box::new(|guest: &str| self.program(guest));
         let mut observer = ReplayInterrupter(campaign.start_running());
         let mut session = DebugSession::new(
@@ -207,6 +214,7 @@ impl OpenRecording {
             campaign: &self.campaign,
             plan: &self.recording.plan,
             tape: self.recording.tape.clone(),
+            recorded: self.recording.faults(),
             images: &self.inputs.images,
             engine_options: self.campaign.options().engine,
             boots: &self.boots,

@@ -19,8 +19,8 @@ use chaosrun_outcome::outcome::model::{
 };
 use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_outcome::outcome::time::{counted, thousands};
-use chaosrun_simulator::run::injector::FaultInjector;
-use chaosrun_simulator::run::injector::permits::{is_search_source, suits_dense_timelines};
+use chaosrun_policies::FaultInjector;
+use chaosrun_policies::released::{is_search_source, suits_dense_timelines};
 
 use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
@@ -643,8 +643,10 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
     if let Some(seed) = scope.first_seed
         && (search.is_some() || plan.ready.seed.is_some())
     {
-        let injector = FaultInjector::new(plan, &chaosrun_simulator::run::tape(plan, seed));
-        first.notes.extend(injector.lost_generators().iter().map(|name| {
+        let mut injector =
+            FaultInjector::new(plan, &chaosrun_simulator::run::tape(plan, seed), None);
+        let lost = injector.survey(0).map(|survey| survey.lost_generators());
+        first.notes.extend(lost.iter().flatten().map(|name| {
             format!(
                 "machine model {0} loses all faults of `{name}` after this start-up; remove `model {0}`, or \
                  start a new search",

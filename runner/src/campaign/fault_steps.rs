@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use chaosrun_checkers::property::is_error_line;
+use chaosrun_faults::triggering_call;
 use chaosrun_language::plan::fault::{FaultPlan, FaultTrigger, TriggerSignal};
 use chaosrun_language::plan::model::ConsolePattern;
 use chaosrun_language::scenario::vocab::FaultKind;
 use chaosrun_outcome::outcome::event::{FaultStage, InjectedFault, RunEvent, RunEventKind};
 use chaosrun_outcome::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
-use chaosrun_simulator::run::injector::calls::BARE_STOP;
-use chaosrun_simulator::run::injector::{fault_to_kdl, triggering_call};
+use chaosrun_policies::BARE_STOP;
+use chaosrun_simulator::fault_text::fault_to_kdl;
 use chaosrun_simulator::run::logs::new_errors::new_errors;
 
 /// The number of different errors that are remembered of a run.

@@ -13,6 +13,7 @@ use chaosrun_outcome::outcome::Verdict;
 use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
 use chaosrun_outcome::outcome::signature::FailureSignature;
 use chaosrun_outcome::outcome::text::short_line;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::run::suspects::SuspectedFaults;
 
 use super::bundler::ImageBundler;
@@ -65,6 +66,8 @@ pub(super) struct FindingCandidate<'a> {
     pub timelines: u64,
     /// Whether a search found it, in which case earlier findings in the directory belong to the same search.
     pub from_search: bool,
+    /// The faults of the timeline, if today's policies may not choose them.
+    pub recorded: Option<RecordedFaults<'a>>,
     /// A further copy of the scenario to write, for use as a regression test.
     pub keep: Option<KeptScenario<'a>>,
 }
@@ -206,7 +209,11 @@ impl FindingCandidate<'_> {
         minimized: Option<&Minimized>,
         quiet: bool,
     ) -> Result<RunReport, CampaignError> {
-        let mut report = self.sweep.run_derived_with(
+        let sweep = Sweep {
+            recorded: self.recorded.filter(|_| minimized.is_none()),
+            ..self.sweep.clone()
+        };
+        let mut report = sweep.run_derived_with(
             out_dir,
             scenario,
             DerivedRun::Finding { quiet },
@@ -466,6 +473,7 @@ impl Sweep<'_> {
             interruptible: purpose == DerivedRun::Control,
             site: JobSite::Local,
             from: None,
+            recorded: self.recorded.filter(|_| purpose != DerivedRun::Control),
             known: None,
             settings: None,
             ..*self

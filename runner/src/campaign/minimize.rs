@@ -168,7 +168,7 @@ impl Campaign {
             sources: &sources,
             lock: &lock,
         });
-        let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
+        let reports = minimize_all(&sweep, &dirs, &properties, &recording, keep)?;
         let unwritten = out_dir
             .write_documents(&reports, &|name| scenario.source_text(name))
             .err();
@@ -256,13 +256,15 @@ impl Campaign {
     }
 }
 
-/// Minimizes and reports each of `properties`, which failed in the sweep's plan with `seed`.
+/// Minimizes and reports each of `properties`, which failed in the `recording` of the sweep's plan.
 fn minimize_all(
     sweep: &Sweep<'_>,
     dirs: &FindingDirs<'_>,
     properties: &[&str],
-    (seed, keep): (u64, Option<KeptScenario<'_>>),
+    recording: &Recording,
+    keep: Option<KeptScenario<'_>>,
 ) -> Result<Vec<RunReport>, CampaignError> {
+    let seed = recording.tape.seed();
     let plan = &sweep.selected.compiled.plan;
     let mut reports: Vec<RunReport> = Vec::new();
     for property in properties {
@@ -294,6 +296,9 @@ fn minimize_all(
             provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),
             timelines: 1,
             from_search: false,
+            recorded: recording
+                .faults()
+                .filter(|_| recording.policies_may_differ()),
             keep: if reports.is_empty() { keep } else { None },
         };
         let minimized = minimize_finding(&finding, dirs)?;

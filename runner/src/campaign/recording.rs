@@ -10,6 +10,7 @@ use chaosrun_artifact::node_image::GuestSymbols;
 use chaosrun_language::plan::Plan;
 use chaosrun_outcome::outcome::text::{path_argument, shell_line, short_line};
 use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::executor::{ClusterSpec, RunRange, RunTask, TaskError, run_batch};
 use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::tape::Tape;
@@ -258,8 +259,30 @@ impl OpenRecording {
     /// # Errors
     /// Fails if the run cannot execute.
     pub fn replay(&self, until_ns: Option<u64>) -> Result<RunOutcome, CampaignError> {
-        let task = self.task(&self.recording.plan, &self.recording.tape);
+        let task = RunTask {
+            recorded: self.recording.faults(),
+            ..self.task(&self.recording.plan, &self.recording.tape)
+        };
         self.campaign.run_task(task, until_ns)
+    }
+
+    /// The faults that a changed run has to take from the recording up to its change. There are none if
+    /// today's policies choose the same, because those can then keep the later faults too.
+    pub(crate) fn outdated_faults(&self) -> Result<Option<RecordedFaults<'_>>, CampaignError> {
+        let recording = &self.recording;
+        if !recording.policies_may_differ() {
+            return Ok(None);
+        }
+        let task = self.task(&recording.plan, &recording.tape);
+        let outcome = self.campaign.run_task(task, Some(recording.end_ns))?;
+        if recording.is_repeated_by(&outcome) {
+            return Ok(None);
+        }
+        self.campaign.note(
+            "this version chooses other faults than the recorded ones; a changed run has the recorded \
+             faults up to its change, and this version's from there on",
+        );
+        Ok(recording.faults())
     }
 
     /// Checks that a replay, which may be partial, matches the recording. Returns the number of equal hashes.
@@ -301,6 +324,7 @@ impl OpenRecording {
             plan,
             images: &self.inputs.images,
             tape,
+            recorded: None,
             engine_options: self.campaign.options().engine,
             captures: None,
             boots: &self.boots,
@@ -315,6 +339,7 @@ impl OpenRecording {
             plan: &self.recording.plan,
             images: &self.inputs.images,
             tape: &self.recording.tape,
+            recorded: None,
             engine_options: self.campaign.options().engine,
             boots: &self.boots,
             ready: None,

@@ -202,6 +202,7 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
 /// are written. A sweep holds all outcomes until it has merged the verdicts of `sometimes`
 /// properties.
 pub fn trim_outcome(outcome: &mut RunOutcome) {
+    outcome.requests = None;
     let mut needed = BTreeSet::new();
     let mut seen = BTreeSet::new();
     for result in &outcome.results {

@@ -409,6 +409,7 @@ impl Campaign {
             campaign: self,
             selected: bundler.selected,
             images: bundler.images,
+            recorded: None,
             bundler,
             out_dir,
             seeds: self.seeds(bundler.selected, &options.seeds)?,

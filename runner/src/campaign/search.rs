@@ -241,8 +241,9 @@ pub(super) fn run(
         .claim(checkpoint::FILE_NAME)
         .classify(ErrorClass::Host)?;
     let budget = SearchBudget::new(sweep.deadline);
-    let (search, reason) =
-        SearchSession::new(sweep, explore, resumed, &dirs, &budget).run(strategies)?;
+    let session = SearchSession::new(sweep, explore, resumed, &dirs, &budget);
+    let kept_findings = session.kept_findings();
+    let (search, reason) = session.run(strategies)?;
     // Read before minimizing, whose cancellation does not make the search itself incomplete.
     let was_cancelled = campaign.is_cancelled();
     let has_findings = search.as_ref().is_some_and(|it| !it.found.is_empty());
@@ -252,10 +253,11 @@ pub(super) fn run(
              findings/",
         );
     }
-    let mut reports = match &search {
-        Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore, &budget)?,
-        None => Vec::new(),
-    };
+    let mut reporter = FindingReporter::new(sweep, &dirs);
+    let mut reports = reporter.report_kept(kept_findings)?;
+    if let Some(search) = &search {
+        reports = reporter.report_all(search, explore, &budget, reports)?;
+    }
     // Suppressed findings must not stand in for the scenario's own run, or excuse an incomplete search.
     let is_suppressed =
         |report: &mut RunReport| sweep.known.is_some_and(|known| known.is_suppressed(report));

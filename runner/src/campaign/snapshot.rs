@@ -7,6 +7,7 @@ use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_language::plan::Plan;
 use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::executor::{RunRange, RunTask};
 use chaosrun_simulator::run::{RunEndReason, RunOutcome, SnapshotRequest, StoredRun};
 use chaosrun_vmm::tape::Tape;
@@ -96,7 +97,7 @@ impl Campaign {
         self.confine(self.policy_for([plan]))?;
         let seed = seed.unwrap_or(plan.run.seed_first);
         let tape = chaosrun_simulator::run::tape(plan, seed);
-        let (outcome, stored) = self.run_to(at_ns, plan, &images, &tape)?;
+        let (outcome, stored) = self.run_to(at_ns, plan, &images, &tape, None)?;
         let Some(stored) = stored else {
             if let RunEndReason::Stopped(why) = outcome.end {
                 return Ok(SnapshotOutcome::Stopped(why));
@@ -147,18 +148,21 @@ impl Campaign {
         let scenarios = [scenario];
         let prepared = self.prepare(&scenarios, &options, StartPoint::Snapshot(&snapshot))?;
         if !snapshot.is_of_this_build() || snapshot.kept.is_empty() {
-            snapshot.kept = self.restore_by_replay(path, &snapshot.recording, &scenarios[0])?;
+            (snapshot.kept, snapshot.needs_recorded_faults) =
+                self.restore_by_replay(path, &snapshot.recording, &scenarios[0])?;
         }
         self.run_prepared(prepared, &options, StartPoint::Snapshot(&snapshot))
     }
 
-    /// Recomputes a snapshot's serialized state by replaying from power-on.
+    /// Recomputes a snapshot's serialized state by replaying from power-on. Also returns whether that
+    /// has needed the recorded faults. The policies get the first try, because only then do they go on as in
+    /// the original run.
     fn restore_by_replay(
         &self,
         path: &Path,
         recording: &Recording,
         scenario: &SelectedScenario,
-    ) -> Result<Vec<u8>, CampaignError> {
+    ) -> Result<(Vec<u8>, bool), CampaignError> {
         let at_ns = recording.end_ns;
         let path = path.to_owned();
         self.note(&format!(
@@ -166,7 +170,16 @@ impl Campaign {
             human_duration(at_ns)
         ));
         let images = self.images(scenario)?;
-        let (outcome, stored) = self.run_to(at_ns, &recording.plan, &images, &recording.tape)?;
+        let run =
+            |recorded| self.run_to(at_ns, &recording.plan, &images, &recording.tape, recorded);
+        let (mut outcome, mut stored) = run(None)?;
+        let needs_faults = recording.policies_may_differ() && !recording.is_repeated_by(&outcome);
+        if needs_faults {
+            self.note(
+                "this version chooses other faults; replaying the recorded ones up to the snapshot",
+            );
+            (outcome, stored) = run(recording.faults())?;
+        }
         check_prefix(recording, &outcome)?;
         let Some(stored) = stored else {
             self.require_finished(&outcome)?;
@@ -178,6 +191,7 @@ impl Campaign {
         };
         stored
             .to_bytes()
+            .map(|bytes| (bytes, needs_faults))
             .map_err(unusable)
             .classify(ErrorClass::Host)
     }
@@ -189,6 +203,7 @@ impl Campaign {
         plan: &Plan,
         images: &[NodeImage],
         tape: &Tape,
+        recorded: Option<RecordedFaults<'_>>,
     ) -> Result<(RunOutcome, Option<StoredRun>), CampaignError> {
         let boots = self.boot_cache()?;
         let captures = tempfile::tempdir()
@@ -202,6 +217,7 @@ impl Campaign {
             plan,
             images,
             tape,
+            recorded,
             engine_options: self.options().engine,
             captures: Some(captures.path()),
             boots: &boots,

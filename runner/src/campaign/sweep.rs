@@ -15,6 +15,7 @@ use chaosrun_outcome::outcome::model::{
 };
 use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use chaosrun_outcome::outcome::time::human_duration;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::executor::runs::execute_runs;
 use chaosrun_simulator::executor::{ClusterSpec, RunExecutor, RunRange, RunRequest, TaskError};
 use chaosrun_simulator::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
@@ -44,6 +45,7 @@ use crate::recording::command::seed_command;
 use crate::recording::{Recording, RunInputs, SnapshotFile};
 
 /// Everything needed to run one scenario with a list of seeds and write the results.
+#[derive(Clone)]
 pub(super) struct Sweep<'a> {
     pub campaign: &'a Campaign,
     pub selected: &'a SelectedScenario,
@@ -56,6 +58,8 @@ pub(super) struct Sweep<'a> {
     pub other_runs: ReachabilityTally,
     /// The snapshot that the sweep's only run resumes. `None` starts at power-on.
     pub from: Option<&'a SnapshotFile>,
+    /// The faults of the sweep's only run, if the policies are not to choose them.
+    pub recorded: Option<RecordedFaults<'a>>,
     /// The cache of ready snapshots, if it is enabled.
     pub ready: Option<&'a dyn ReadyCache>,
     /// The number of threads.
@@ -244,6 +248,7 @@ impl Sweep<'_> {
             plan: self.selected.plan(),
             images: self.images,
             tape,
+            recorded: None,
             engine_options: self.engine_options,
             boots: self.boots,
             ready: self.ready,
@@ -274,8 +279,13 @@ impl Sweep<'_> {
             return execute_runs(&mut SavedRuns(shards, spec.plan), requests, monitor, reduce);
         }
         let mut template = spec.run_task();
+        template.recorded = self.recorded;
         if let Some(from) = self.from {
             template.range = RunRange::From(&from.kept);
+            template.recorded = from
+                .recording
+                .faults()
+                .filter(|_| from.needs_recorded_faults);
         }
         let mut local = RunExecutor::new(template, self.jobs);
         let fleet = if self.from.is_none() {

@@ -90,6 +90,7 @@ impl Campaign {
                 plan,
                 images,
                 tape: &tape,
+                recorded: None,
                 engine_options: self.options().engine,
                 boots: &boots,
                 ready: None,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::scenario::diag::{DiagFormat, render};
+use chaosrun_policies::RecordedFaults;
 use chaosrun_simulator::executor::RunTask;
 use chaosrun_simulator::run::RunOutcome;
 use miette::Diagnostic;
@@ -33,6 +34,7 @@ pub(crate) struct WhatIfBaseline<'a> {
     /// Its faults, in order.
     pub faults: Vec<RecordedFault>,
     source: &'a OpenRecording,
+    outdated_faults: Option<RecordedFaults<'a>>,
 }
 
 /// A finished rerun with changes.
@@ -59,6 +61,7 @@ impl OpenRecording {
             faults: RecordedFault::all(&outcome, &self.recording.tape),
             outcome,
             source: self,
+            outdated_faults: self.outdated_faults()?,
         })
     }
 }
@@ -92,7 +95,13 @@ impl<'a> WhatIfBaseline<'a> {
         changes
             .apply(&mut inputs, &self.outcome, &self.faults)
             .map_err(|rejected| self.report(rejected))?;
+        // Another scenario may differ from the start.
+        let first_change_ns = changes.first_ns(&self.faults).filter(|_| edited.is_none());
         let task = RunTask {
+            recorded: self
+                .outdated_faults
+                .zip(first_change_ns)
+                .map(|(faults, ns)| faults.before(ns)),
             images: &images,
             ..source.task(&inputs.plan, &inputs.tape)
         };

@@ -5,9 +5,9 @@ use chaosrun_checkers::property::CheckResult;
 use chaosrun_judge::report::terminal::TerminalStyle;
 use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_outcome::outcome::time::{counted, seconds_micros, seconds_millis};
-use chaosrun_simulator::executor::{ExecutorError, RunExecutor, TaskError};
+use chaosrun_simulator::executor::{ClusterSpec, ExecutorError, RunExecutor, TaskError};
+use chaosrun_simulator::fault_text::fault_to_kdl;
 use chaosrun_simulator::run::RunOutcome;
-use chaosrun_simulator::run::injector::fault_to_kdl;
 use miette::Diagnostic;
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -90,7 +90,11 @@ impl CausesArgs {
             "chaosrun: measuring the failure rate with {runs} from each of several earlier snapshots"
         ));
         let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
-        let curve = match failure_curve(opened.source(), opened.jobs(), query, &stop) {
+        let cluster = ClusterSpec {
+            recorded: opened.outdated_faults()?,
+            ..opened.source()
+        };
+        let curve = match failure_curve(cluster, opened.jobs(), query, &stop) {
             Ok(Ok(curve)) => curve,
             Ok(Err(_)) | Err(ExecutorError::Stopped(_)) => {
                 say("chaosrun: the analysis was stopped before it produced a result");
@@ -104,7 +108,7 @@ impl CausesArgs {
                 .into());
             }
         };
-        self.report(&opened, &outcome, query, &curve)?;
+        self.report(&opened, &outcome, cluster, query, &curve)?;
         Ok(match campaign.is_cancelled() {
             true => Exit::Inconclusive,
             false => Exit::Passed,
@@ -116,6 +120,7 @@ impl CausesArgs {
         &self,
         opened: &OpenRecording,
         outcome: &RunOutcome,
+        cluster: ClusterSpec<'_>,
         query: CauseQuery<'_>,
         curve: &FailureCurve,
     ) -> Result<(), Failure> {
@@ -124,7 +129,7 @@ impl CausesArgs {
         }
         let (plan, tape) = (&opened.recording.plan, &opened.recording.tape);
         let mut ablation = FaultAblation {
-            executor: &mut RunExecutor::new(opened.task(plan, tape), opened.jobs()),
+            executor: &mut RunExecutor::new(cluster.run_task(), opened.jobs()),
             observer: &opened.campaign.silent_observer(),
             plan,
             tape,

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use chaosrun_outcome::outcome::model::Verdict;
 use chaosrun_outcome::outcome::time::seconds_micros;
+use chaosrun_simulator::fault_text::fault_to_kdl;
 use chaosrun_simulator::run::RunOutcome;
-use chaosrun_simulator::run::injector::fault_to_kdl;
 use serde_json::json;
 
 use super::recorded::RecordingArgs;

@@ -357,7 +357,10 @@ impl FaultAblation<'_> {
         let request = |faults: [&RecordedFault; N]| {
             let mut tape = self.tape.clone();
             faults.iter().for_each(|fault| fault.suppress(&mut tape));
-            RunRequest::new(tape)
+            RunRequest {
+                recorded_until_ns: faults.iter().map(|fault| fault.at_ns).min(),
+                ..RunRequest::new(tape)
+            }
         };
         let requests: Vec<RunRequest> = sets.map(request).collect();
         let (plan, property) = (self.plan, self.property);

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use chaosrun_faults::occurrence_stream;
 use chaosrun_language::plan::fault::FaultPlan;
 use chaosrun_language::plan::{NameOnlyResolver, Plan, compile};
 use chaosrun_language::scenario::diag::Diags;
@@ -12,7 +13,6 @@ use chaosrun_language::scenario::{LoadedFile, kdl, load_text};
 use chaosrun_outcome::outcome::event::RunEventKind;
 use chaosrun_simulator::kdl_writer::NodeBuilder;
 use chaosrun_simulator::run::RunOutcome;
-use chaosrun_simulator::run::injector::occurrence_stream;
 use chaosrun_vmm::tape::Tape;
 
 use crate::explore::reproducer::ScheduledFault;

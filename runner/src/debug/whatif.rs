@@ -80,6 +80,22 @@ impl RunChanges {
         same_faults && self.overrides.is_empty() && self.reseed.is_none()
     }
 
+    /// When the first change takes effect, in nanoseconds since power-on. `None` if that is unknown.
+    pub(crate) fn first_ns(&self, faults: &[RecordedFault]) -> Option<u64> {
+        let removed = self
+            .without_faults
+            .iter()
+            .filter_map(|number| faults.get(number.checked_sub(1)?));
+        let added = self.with_faults.iter().map(|(at_ns, _)| *at_ns);
+        let times = removed
+            .map(|fault| fault.at_ns)
+            .chain(added)
+            .chain(self.reseed.map(|(at_ns, ..)| at_ns));
+        self.overrides
+            .is_empty()
+            .then(|| times.min().unwrap_or(u64::MAX))
+    }
+
     /// Edits the plan and tape of `recording`. `original` and `faults` describe its unchanged run.
     pub(crate) fn apply(
         &self,

@@ -8,13 +8,13 @@
 
 use std::collections::BTreeSet;
 
+use chaosrun_faults::FaultCall;
 use chaosrun_language::plan::model::ForkSpec;
 use chaosrun_language::scenario::vocab::FaultKind;
 use chaosrun_outcome::outcome::event::{RunEvent, RunEventKind};
+use chaosrun_policies::is_crash;
 use chaosrun_simulator::kdl_writer::entry_text;
 use chaosrun_simulator::run::BUILT_IN_EVENTS;
-use chaosrun_simulator::run::injector::calls::FaultCall;
-use chaosrun_simulator::run::injector::is_crash;
 use chaosrun_vmm::tape::Tape;
 
 use super::minimize::{BATCH_SIZE, BatchOutcome, CandidateTester, Minimized};

@@ -50,6 +50,13 @@ pub struct SearchCheckpoint {
     pub explore: ExploreSpec,
     /// The search itself; `None` until the cluster has become ready.
     pub search: Option<Search>,
+    /// The [fingerprint](chaosrun_simulator::run::policies_id) of the policies that chose its faults. Under
+    /// others, its paths lead to other timelines.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub policies: String,
+    /// How many of the directory's findings earlier policies have found. Only their recordings show them.
+    #[serde(default)]
+    pub kept_findings: usize,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -170,6 +177,8 @@ pub(super) mod tests {
             goals: Vec::new(),
         };
         SearchCheckpoint {
+            policies: String::new(),
+            kept_findings: 0,
             file: "a.kdl".to_owned(),
             working_dir: "/".into(),
             texts: BTreeMap::new(),

@@ -12,10 +12,10 @@ mod spans;
 
 use std::collections::BTreeSet;
 
+use chaosrun_faults::FaultCall;
 use chaosrun_language::plan::model::ForkSpec;
 use chaosrun_outcome::outcome::time::counted;
-use chaosrun_simulator::run::injector::calls::FaultCall;
-use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
+use chaosrun_policies::released::ENVIRONMENT;
 use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::minimize_stats::{MinimizePass, MinimizeStats};

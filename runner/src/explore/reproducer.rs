@@ -3,6 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use chaosrun_faults::{ARM_AHEAD_NS, FaultCall};
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::FaultVariations;
 use chaosrun_language::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
@@ -10,11 +11,11 @@ use chaosrun_language::scenario::scalar::duration_range;
 use chaosrun_language::scenario::units::duration;
 use chaosrun_outcome::outcome::RunEvent;
 use chaosrun_outcome::outcome::event::{InjectedFault, RunEventKind};
+use chaosrun_policies::released::ENVIRONMENT;
+use chaosrun_policies::released::SEQUENCE;
+use chaosrun_simulator::fault_text::{call_trigger, scenario_call};
 use chaosrun_simulator::kdl_writer::{self, NodeBuilder};
 use chaosrun_simulator::run::RunOutcome;
-use chaosrun_simulator::run::injector::calls::{ARM_AHEAD_NS, FaultCall};
-use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
-use chaosrun_simulator::run::injector::sequence::SEQUENCE;
 use chaosrun_vmm::trace::TRAP_STOP_NS;
 use kdl::KdlEntry;
 
@@ -58,10 +59,10 @@ impl ScheduledFault {
 
     /// The fault inside its trigger, as an entry of a `faults` block.
     pub(super) fn to_kdl(&self) -> NodeBuilder {
-        let trigger = match (&self.trigger, FaultCall::for_scenario(&self.fault)) {
-            (None, Some(call)) => call
-                .to_kdl()
-                .prop("start", (self.at_ns > 0).then(|| duration(self.at_ns))),
+        let trigger = match (&self.trigger, scenario_call(&self.fault)) {
+            (None, Some(call)) => {
+                call_trigger(&call).prop("start", (self.at_ns > 0).then(|| duration(self.at_ns)))
+            }
             (None, None) => NodeBuilder::new("at").arg(duration(self.at_ns)),
             (Some(cue), _) => {
                 let signal = KdlEntry::parse(&cue.pattern);

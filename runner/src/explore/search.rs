@@ -27,10 +27,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use chaosrun_checkers::property::ReachabilityTally;
 use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_outcome::outcome::summary::NetworkSummary;
+use chaosrun_policies::TapePolicy;
 use chaosrun_simulator::executor::{AssertionCounts, BranchSummary};
 use chaosrun_simulator::run::PeakState;
 use chaosrun_simulator::run::observed::ObservedState;
-use chaosrun_simulator::run::tape_policy::TapePolicy;
 use chaosrun_vmm::tape::{StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
@@ -195,6 +195,19 @@ fn branch_yield(
 }
 
 impl Search {
+    /// Takes over what a search with other policies has checked. Its snapshots and timelines are of no use.
+    pub fn inherit(&mut self, earlier: Self) {
+        self.inconclusive = earlier.inconclusive;
+        self.tally = earlier.tally;
+        self.assertions = earlier.assertions;
+        // The epochs of islands are numbered from the start again.
+        if self.islands.is_none() {
+            self.rounds = earlier.rounds;
+            self.traffic = earlier.traffic;
+            self.branches = earlier.branches;
+        }
+    }
+
     /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`. Its only
     /// technique is the corpus.
     #[must_use]

@@ -1,7 +1,7 @@
 //! The minimizer's shrinking pass: small simplifications that make a reproducer easier to read once
 //! it has few faults.
 
-use chaosrun_simulator::run::injector::calls::FaultCall;
+use chaosrun_faults::FaultCall;
 
 use super::reproducer::{Reproducer, ScheduledFault};
 

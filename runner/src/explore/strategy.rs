@@ -6,8 +6,8 @@ use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::FaultTrigger;
 use chaosrun_language::plan::model::{ExploreMode, InterleaveSpec};
 use chaosrun_language::scenario::vocab::FaultKind;
-use chaosrun_simulator::run::injector::is_crash;
-use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_policies::TapePolicy;
+use chaosrun_policies::is_crash;
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
 

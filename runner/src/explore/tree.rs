@@ -6,7 +6,7 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use chaosrun_language::plan::model::ForkSpec;
-use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_policies::TapePolicy;
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use serde::{Deserialize, Serialize};

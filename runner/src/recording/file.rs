@@ -18,7 +18,7 @@ pub(crate) use chaosrun_simulator::atomic_file::write_atomically;
 /// Raise the version whenever the fields of [`Recording`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRREC\r\n\0",
-    version: 4,
+    version: 5,
 };
 /// The oldest readable version. Files of this version have no bundle.
 const OLDEST_VERSION: u32 = 3;

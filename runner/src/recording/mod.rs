@@ -2,8 +2,8 @@
 //!
 //! A run is a function of its machine model (the version of the simulator's behavior), its plan
 //! (the compiled scenario), its seed and its tape (the seed's random decisions, with any
-//! overrides). A [`Recording`] stores those inputs, the nodes' boot images, and the results to
-//! compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`] adds the
+//! overrides). A [`Recording`] stores those inputs, the faults that were injected, the nodes' boot images,
+//! and the results to compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`] adds the
 //! state of a run at one virtual time, and a [`MachineSnapshot`] holds a single machine.
 //! [`chaosrun_simulator::run::snapshot`] lists all forms of saved state.
 
@@ -20,6 +20,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chaosrun_faults::InjectionLog;
+use chaosrun_policies::RecordedFaults;
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
@@ -52,7 +54,7 @@ pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
 }
 
 /// The inputs and results of one run, from which it can be replayed and verified.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Recording {
     /// The version of chaosrun that recorded it.
     pub chaosrun: String,
@@ -80,6 +82,9 @@ pub struct Recording {
     pub working_dir: PathBuf,
     /// The seed and the overrides of random decisions.
     pub tape: Tape,
+    /// What the policies asked for. Formats 3 and 4 lack it, and so does a run that asked for too much.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    requests: Option<InjectionLog>,
     /// The hashes of each node's boot image.
     pub images: Vec<ImageDigest>,
     /// The chain of state hashes.
@@ -190,6 +195,7 @@ impl Recording {
         let results = outcome.results.iter();
         Self {
             chain: outcome.chain.iter().map(HashChainLink::from_hash).collect(),
+            requests: outcome.requests.clone(),
             events: last_events(outcome),
             end_ns: outcome.end_ns,
             instructions: outcome.instructions,
@@ -212,6 +218,7 @@ impl Recording {
             working_dir: std::env::current_dir().unwrap_or_default(),
             tape: inputs.tape.clone(),
             images: inputs.images.iter().map(image_digest).collect(),
+            requests: None,
             chain: Vec::new(),
             events: Vec::new(),
             end_ns: 0,
@@ -220,6 +227,25 @@ impl Recording {
             bundle: None,
             payload: Arc::default(),
         }
+    }
+
+    /// The faults to replay. Without them, a replay runs the policies again.
+    pub(crate) fn faults(&self) -> Option<RecordedFaults<'_>> {
+        let until_ns = self.end_ns.saturating_add(1);
+        Some(RecordedFaults {
+            log: self.requests.as_ref()?,
+            until_ns,
+        })
+    }
+
+    /// Whether it may have faults that today's policies would not choose.
+    pub(crate) fn policies_may_differ(&self) -> bool {
+        self.requests.is_some() && self.build != chaosrun_simulator::run::build_id()
+    }
+
+    /// Whether a run has reached the recorded end, with the recorded state hashes.
+    pub(crate) fn is_repeated_by(&self, outcome: &RunOutcome) -> bool {
+        outcome.end_ns >= self.end_ns && self.matching_prefix(&outcome.chain).is_ok()
     }
 
     /// Resolves the paths of the input files against the directory in which the run was recorded.

@@ -17,7 +17,7 @@ use super::{Recording, RunInputs};
 /// Raise the version whenever the fields of [`SnapshotFile`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRSNAP\r\n",
-    version: 4,
+    version: 5,
 };
 /// The oldest readable version. Files of this version have no bundle.
 const OLDEST_VERSION: u32 = 3;
@@ -38,6 +38,9 @@ pub struct SnapshotFile {
     /// The state of the run, from [`StoredRun::to_bytes`].
     #[serde(skip)]
     pub kept: Vec<u8>,
+    /// Whether `kept` was restored from the recorded faults, which today's policies do not choose.
+    #[serde(skip)]
+    pub(crate) needs_recorded_faults: bool,
 }
 
 impl SnapshotFile {
@@ -59,6 +62,7 @@ impl SnapshotFile {
             origins: inputs.origins.clone(),
             scenario_hash: scenario_hash.to_owned(),
             kept: kept.to_bytes()?,
+            needs_recorded_faults: false,
         })
     }
 
@@ -70,6 +74,7 @@ impl SnapshotFile {
             origins: inputs.origins.clone(),
             scenario_hash: scenario_hash.to_owned(),
             kept: Vec::new(),
+            needs_recorded_faults: false,
         }
     }
 

@@ -275,6 +275,7 @@ fn random_restores_do_not_change_a_run() {
         let setup = RunSetup {
             plan: &compiled.plan,
             tape: &tape,
+            recorded: None,
             world: world(&compiled, &images, &tape, &boots),
         };
         let fork = |from: &WorldSnapshot| Ok(forked(&compiled, &images, &tape, &boots, from));

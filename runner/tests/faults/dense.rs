@@ -93,6 +93,7 @@ fn a_trial_that_skips_a_shared_beginning_has_the_same_result() {
         plan: &trials[0].plan,
         images: &images,
         tape: &trials[0].tape,
+        recorded: None,
         engine_options: EngineOptions::default(),
         boots: &BootCache::enabled(None),
         ready: None,

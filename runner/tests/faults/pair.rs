@@ -237,6 +237,7 @@ pub fn run_with(compiled: &CompiledPlan, images: &[NodeImage], boots: &BootCache
     let setup = RunSetup {
         plan: &compiled.plan,
         tape: &tape,
+        recorded: None,
         world,
     };
     run(setup, &mut NoopObserver).expect("no simulation error")

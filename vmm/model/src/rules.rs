@@ -186,6 +186,11 @@ rules! {
         /// `root "auto"` also uses a disk for a smaller tree that would not fit in the node's memory.
         FittingTrees,
     }
+    model 5 {
+        /// The policies that choose faults are not part of the model. A recording
+        /// [stores what they asked for](#recorded-faults).
+        OpenPolicies,
+    }
 }
 
 /// The changes that no code on the host asks for, each with the model that introduced it. Every released

@@ -37,7 +37,12 @@ pub fn session(input: &[u8]) -> FuzzResult<String> {
     } = sample_cluster();
     let world = world(plan, images, tape, HostResources::default())?;
     let mut session = DebugSession::new(
-        RunSetup { plan, tape, world },
+        RunSetup {
+            plan,
+            tape,
+            recorded: None,
+            world,
+        },
         None,
         TerminalStyle::PLAIN,
         Box::new(|_| None),

@@ -151,6 +151,8 @@ pub fn summarize(search: &Search) {
 fn checkpoint_file(search: Option<Search>) -> FuzzResult<Value> {
     let dir = tempfile::tempdir()?;
     let checkpoint = SearchCheckpoint {
+        policies: String::new(),
+        kept_findings: 0,
         file: "fuzz.kdl".to_owned(),
         working_dir: "/nonexistent".into(),
         texts: BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chaosrun_policies::RecordedFaults;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
@@ -26,6 +27,8 @@ pub struct ClusterSpec<'a> {
     pub images: &'a [NodeImage],
     /// The tape from power-on until the cluster is ready.
     pub tape: &'a Tape,
+    /// The faults to replay, if the policies are not to choose them. A branch with its own tape leaves them.
+    pub recorded: Option<RecordedFaults<'a>>,
     /// Options for the nodes' engines, such as coverage.
     pub engine_options: EngineOptions,
     /// The cache of boot snapshots.
@@ -41,6 +44,7 @@ impl<'a> ClusterSpec<'a> {
             plan: self.plan,
             images: self.images,
             tape: self.tape,
+            recorded: self.recorded,
             engine_options: self.engine_options,
             captures: None,
             boots: self.boots,
@@ -113,8 +117,18 @@ impl<'a> ClusterSpec<'a> {
 
     /// Creates a runner for one of the cluster's worlds.
     pub(super) fn runner(&self, world: World) -> BranchRunner<'a> {
-        let Self { plan, tape, .. } = *self;
-        BranchRunner::new(RunSetup { plan, tape, world })
+        let Self {
+            plan,
+            tape,
+            recorded,
+            ..
+        } = *self;
+        BranchRunner::new(RunSetup {
+            plan,
+            tape,
+            recorded,
+            world,
+        })
     }
 
     fn host_resources(&self) -> HostResources<'static> {

@@ -32,6 +32,9 @@ pub struct RunRequest {
     /// Replaces the executor's [`RunTask::jumps`], if set.
     #[serde(default)]
     pub restores: Option<u64>,
+    /// When the run leaves the executor's [`RunTask::recorded`] faults, if that is earlier than they end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_until_ns: Option<u64>,
 }
 
 impl RunRequest {
@@ -42,6 +45,7 @@ impl RunRequest {
             tape,
             capture_dir: None,
             restores: None,
+            recorded_until_ns: None,
         }
     }
 }
@@ -79,6 +83,9 @@ impl Executor<RunRequest> for RunExecutor<'_> {
                     tape: &request.tape,
                     captures: request.capture_dir.as_deref(),
                     jumps: request.restores.or(template.jumps),
+                    recorded: template
+                        .recorded
+                        .map(|it| it.before(request.recorded_until_ns.unwrap_or(u64::MAX))),
                     ..template
                 };
                 run_task(&task, pool, observer)

@@ -1,6 +1,7 @@
 //! The inputs of one whole run, its execution on the current thread, and the errors that leave a run or a
 //! branch without a result.
 
+use chaosrun_policies::RecordedFaults;
 use chaosrun_vmm::engine::{EngineError, EngineOptions};
 use chaosrun_vmm::machine::MachineError;
 use chaosrun_vmm::ram::GuestRamError;
@@ -25,6 +26,8 @@ pub struct RunTask<'a> {
     pub images: &'a [NodeImage],
     /// The seed and the overrides of random choices.
     pub tape: &'a Tape,
+    /// The faults to replay, if the policies are not to choose them.
+    pub recorded: Option<RecordedFaults<'a>>,
     /// Options for the nodes' execution engines.
     pub engine_options: EngineOptions,
     /// The directory for packet captures. `None` disables them.
@@ -135,10 +138,18 @@ pub(super) fn run_task(
     let plan = task.plan;
     let images = task.images;
     let mut observer = CrashContextObserver(observer, running);
-    let setup = |world| RunSetup { plan, tape, world };
+    let setup = |world| RunSetup {
+        plan,
+        tape,
+        recorded: task.recorded,
+        world,
+    };
     let power_on = || cluster::world(plan, images, tape, resources()).map(setup);
     let outcome = match (task.range, task.jumps) {
-        (RunRange::Whole, None) => run(power_on()?, &mut observer),
+        (RunRange::Ready(cache), _) if task.recorded.is_none() => {
+            run_cached(cache, plan, images, tape, &resources(), &mut observer)
+        }
+        (RunRange::Whole, None) | (RunRange::Ready(_), _) => run(power_on()?, &mut observer),
         (RunRange::Whole, Some(number)) => {
             let fork = |from: &WorldSnapshot| cluster::fork(plan, images, tape, resources(), from);
             let mut choices = tape.stream(&format!("jumps/{number}"));
@@ -151,9 +162,6 @@ pub(super) fn run_task(
         (RunRange::From(stored), _) => {
             let (world, run) = cluster::resume(plan, images, tape, resources(), stored)?;
             resume_run(setup(world), run.into_log(), &mut observer)
-        }
-        (RunRange::Ready(cache), _) => {
-            run_cached(cache, plan, images, tape, &resources(), &mut observer)
         }
     };
     verify().map_err(TaskError::Disk)?;

@@ -217,7 +217,12 @@ impl Worker<TrialRequest> for TrialWorker<'_> {
             .world
             .take()
             .expect("an executor is not reused after a failure");
-        let mut runner = BranchRunner::new(RunSetup { plan, tape, world });
+        let mut runner = BranchRunner::new(RunSetup {
+            plan,
+            tape,
+            recorded: None,
+            world,
+        });
         runner.survives_failures = !plan.run.stop_on_failure;
         runner.leaves_trail = self.trail.is_some();
         runner.earlier_trail = self.trail.and_then(|trail| lock(trail).clone());

@@ -142,13 +142,18 @@ impl<'a> ReplayTimeline<'a> {
         start: Option<CachedStart>,
         observer: &mut dyn RunObserver,
     ) -> Result<(Self, RunOutcome), RunError> {
-        let (plan, tape) = (setup.plan, setup.tape);
+        let (plan, tape, recorded) = (setup.plan, setup.tape, setup.recorded);
         let mut simulation = Simulation::new(setup);
         simulation.deliver_events();
         let (mut snapshots, mut windows) = (TimelineSnapshots::new(), Vec::new());
         let mut boots = vec![Vec::new(); plan.nodes.len()];
         if let Some(CachedStart { world, log }) = start {
-            let mut resumed = Simulation::new(RunSetup { plan, tape, world });
+            let mut resumed = Simulation::new(RunSetup {
+                plan,
+                tape,
+                recorded,
+                world,
+            });
             // This fails if a property ends the run during start-up.
             if resumed.replay_log(log).is_ok() {
                 note_boots(&simulation.world, &mut boots);
@@ -171,7 +176,12 @@ impl<'a> ReplayTimeline<'a> {
             }
         };
         let (outcome, world) = simulation.conclude(end)?;
-        let mut simulation = Simulation::new(RunSetup { plan, tape, world });
+        let mut simulation = Simulation::new(RunSetup {
+            plan,
+            tape,
+            recorded,
+            world,
+        });
         simulation.takes_hashes = false;
         simulation.restore(snapshots.at_or_before(first_ns), None)?;
         let timeline = Self {

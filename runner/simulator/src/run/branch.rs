@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
-use chaosrun_vmm::world::{World, WorldCounters};
+use chaosrun_vmm::world::World;
 
 use super::RunTrail;
 use super::call_sites::{SiteSampler, SiteVisit};
@@ -16,12 +16,12 @@ use super::decisions::{DecisionTracker, RandomDecision};
 use super::early_checks::EarlyChecks;
 use super::exhaustive_probe::ExhaustiveProbe;
 use super::failure::ObservedFailure;
-use super::monitor::evidence::{self, flood_errors};
+use super::monitor::evidence::flood_errors;
 use super::observed::ObservedState;
-use super::outcome::{RunEndReason, network_summaries};
+use super::outcome::{RunEndReason, network_summaries, unchecked_reason};
 use super::outside_changes::OutsideChangeProbe;
 use super::peaks::{PeakState, PeakTracker};
-use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork};
+use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork, fault_account};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use super::suspects::RestSnapshots;
 use crate::host_memory::is_shortage;
@@ -30,7 +30,7 @@ use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
-use crate::replay::timeline::observe::SharedProbe;
+use crate::run::probes::SharedProbe;
 
 /// A world that repeatedly restores a snapshot and runs one branch from it.
 pub struct BranchRunner<'a> {
@@ -348,8 +348,12 @@ impl<'a> BranchRunner<'a> {
                     .into_iter()
                     .flatten()
                     .for_each(|rare| sites.add_activity(rare));
-                let calls = simulation.world.take_observed_calls();
-                calls.for_each(|call| sites.add(&call, &simulation.controller));
+                let survey = simulation.controller.survey();
+                for call in simulation.world.take_observed_calls() {
+                    survey
+                        .iter()
+                        .for_each(|survey| sites.add(&call, self.plan, survey));
+                }
                 let threads = servers
                     .iter()
                     .map(|node| simulation.world.thread_count(*node));
@@ -417,7 +421,7 @@ impl<'a> BranchRunner<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<(), RunError> {
         let controller = &self.simulation.controller;
-        let is_quiet = controller.since_ready() > controller.injector().quiet_from_ns();
+        let is_quiet = controller.since_ready() > controller.executor().quiet_from_ns();
         match self.rests.take() {
             Some(rests) if is_quiet => rests.bisect(&mut self.simulation, failures, observer),
             _ => Ok(()),
@@ -472,16 +476,16 @@ impl<'a> BranchRunner<'a> {
         baseline: BranchBaseline,
         end: Option<RunEndReason>,
     ) -> Result<BranchOutcome<'a>, RunError> {
-        let faults = self.simulation.fault_account();
         let Simulation {
             world, controller, ..
         } = &mut self.simulation;
-        let paused = || RunEndReason::Stopped("the branch covers only part of the run".to_owned());
-        let verdicts = controller.verdicts(&end.clone().unwrap_or_else(paused));
-        self.account = controller.account(
-            faults,
-            (end == Some(RunEndReason::Complete)).then_some(&verdicts),
-        );
+        let paused = RunEndReason::Stopped("the branch covers only part of the run".to_owned());
+        let reason = end.as_ref().unwrap_or(&paused);
+        // The run itself may go on in later branches.
+        let ended = controller
+            .clone()
+            .end(reason, |ledger| fault_account(self.plan, ledger, world));
+        self.account = ended.account;
         let positions = stream_positions(world, controller).into_iter();
         let drawn = positions.filter_map(|(stream, next)| {
             // The initial scheduling position of a node that was still booting is unknown.
@@ -490,17 +494,17 @@ impl<'a> BranchRunner<'a> {
             (first < next).then_some((stream, first..next))
         });
         let counters = world.counters();
+        let floods = flood_errors(self.plan, &ended.dropped_messages, &counters);
         let traffic = network_summaries(self.plan, &counters)
             .into_iter()
             .zip(&baseline.traffic);
         Ok(BranchOutcome {
-            unchecked_reason: incomplete_reason(self.plan, controller, &counters)
-                .or_else(|| evidence::incomplete_reason(&verdicts)),
+            unchecked_reason: unchecked_reason(reason, floods, &ended.unhealed, &ended.results),
             drawn: drawn.collect(),
             crashes: controller
-                .injector()
-                .available_crashes(controller.since_ready()),
-            verdicts,
+                .survey()
+                .map_or(0, |survey| survey.available_crashes()),
+            verdicts: ended.results,
             observed: controller.observed_state().clone(),
             coverage: world.take_coverage(),
             traffic: traffic.map(|(now, before)| now.since(before)).collect(),
@@ -557,9 +561,9 @@ fn observe_next_window(simulation: &mut Simulation<'_>, lists_sites: bool) {
     let Simulation {
         world, controller, ..
     } = simulation;
-    let observes = lists_sites && controller.since_ready() < controller.injector().quiet_from_ns();
+    let observes = lists_sites && controller.since_ready() < controller.executor().quiet_from_ns();
     world.observe_calls(observes);
-    world.observe_optional_calls(controller.injector().index.is_exhaustive());
+    world.observe_optional_calls(!controller.plan.faults.exhaustive.is_empty());
     controller.rare_activity = observes.then(Vec::new);
 }
 
@@ -568,25 +572,4 @@ fn stream_positions(world: &mut World, controller: &RunController<'_>) -> BTreeM
     let from_nodes = (0..controller.plan.nodes.len()).flat_map(|node| world.stream_positions(node));
     let all = from_nodes.chain(controller.injector().stream_states().cloned());
     all.map(|state| (state.name, state.next)).collect()
-}
-
-/// Computes [`BranchOutcome::unchecked_reason`].
-fn incomplete_reason(
-    plan: &Plan,
-    controller: &RunController<'_>,
-    counters: &WorldCounters,
-) -> Option<String> {
-    let from_end = match controller.end_reason() {
-        Some(RunEndReason::Unimplemented(what)) => Some(what),
-        Some(RunEndReason::Complete) => {
-            let (_, unhealed) = controller
-                .injector()
-                .clone()
-                .close(controller.since_ready());
-            unhealed.into_iter().next()
-        }
-        _ => controller.injector().unhealed().first().cloned(),
-    };
-    let floods = flood_errors(plan, &controller.dropped_messages(), counters);
-    from_end.or(floods.into_iter().next().map(|error| error.message))
 }

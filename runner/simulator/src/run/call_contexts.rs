@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::mix;
 use super::call_sites::visit_key;
-use super::controller::RunController;
-use super::injector::mounted_disk;
+use crate::plan::Plan;
 use crate::plan::workload::IDLE_PROGRAM;
+use chaosrun_faults::mounted_disk;
+use chaosrun_policies::released::TimelineSurvey;
 
 /// After its first flush of some size, a site gets so many crash states at each of so many further ones.
 const LATER_FLUSH_STATES: u64 = 3;
@@ -83,14 +84,14 @@ impl ContextTracker {
     pub fn next(
         &mut self,
         event: &CallEvent,
-        controller: &RunController<'_>,
+        plan: &Plan,
+        survey: &TimelineSurvey<'_, '_>,
     ) -> Option<CallContext> {
-        let injector = controller.injector();
         let call = &event.call;
-        if !injector.index.is_exhaustive() || mounted_disk(controller.plan, event).is_none() {
+        if plan.faults.exhaustive.is_empty() || mounted_disk(plan, event).is_none() {
             return None;
         }
-        let stage = injector.stage;
+        let stage = survey.stage();
         let is_idle = &*call.program == IDLE_PROGRAM;
         let previous = match call.kind {
             _ if event.phase != CallPhase::Before => 0,
@@ -124,7 +125,7 @@ impl ContextTracker {
         };
         Some(CallContext {
             hash: class.hash(detail),
-            errors: injector.exhaustive_errors(controller.since_ready(), event),
+            errors: survey.exhaustive_errors(event),
             class,
         })
     }

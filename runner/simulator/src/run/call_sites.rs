@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
 use super::call_contexts::{CallContext, ContextClass, ContextTracker};
-use super::controller::RunController;
 use super::exhaustive_probe::ReadId;
 use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
+use chaosrun_policies::released::TimelineSurvey;
 
 /// The limit on the sites of one branch. Guests can have any number.
 pub const MAX_SITES: usize = 2_000;
@@ -77,7 +77,7 @@ pub(super) fn visit_key(
     if let Some(transition) = transition {
         return 1 << 48 | u64::from(transition);
     }
-    let phase = super::tape_policy::phase_number(event.phase);
+    let phase = chaosrun_policies::phase_number(event.phase);
     let size = match event.unflushed_pages {
         // An exhaustive search pays for each size, and tries several flushes of one.
         pages if context.is_some_and(|it| it.class == ContextClass::Recovery) => {
@@ -155,9 +155,9 @@ impl SiteSampler {
         self.states.entry(rare.node).or_default().burst = Some(rare);
     }
 
-    pub fn add(&mut self, event: &CallEvent, controller: &RunController<'_>) {
-        self.sample(event, None, controller);
-        if controller.injector().index.is_exhaustive()
+    pub fn add(&mut self, event: &CallEvent, plan: &Plan, survey: &TimelineSurvey<'_, '_>) {
+        self.sample(event, None, plan, survey);
+        if !plan.faults.exhaustive.is_empty()
             || matches!(event.phase, CallPhase::Flush(_))
             || event.call.kind == CallKind::Edge
         {
@@ -166,7 +166,7 @@ impl SiteSampler {
         for node in [Some(event.node), None] {
             let state = self.states.get_mut(&node);
             if let Some(transition) = state.and_then(|state| state.on_call(event.time.as_nanos())) {
-                self.sample(event, Some(transition), controller);
+                self.sample(event, Some(transition), plan, survey);
             }
         }
     }
@@ -175,19 +175,18 @@ impl SiteSampler {
         &mut self,
         event: &CallEvent,
         transition: Option<u32>,
-        controller: &RunController<'_>,
+        plan: &Plan,
+        survey: &TimelineSurvey<'_, '_>,
     ) {
-        let context = self.contexts.next(event, controller);
+        let context = self.contexts.next(event, plan, survey);
         let visit = || {
-            let probes = controller
-                .injector()
-                .possible_probes(controller.since_ready(), event);
+            let probes = survey.possible_probes(event);
             (probes > 0).then(|| SiteVisit {
                 event: event.clone(),
                 probes: context.map_or(probes, |context| probes.min(context.max_probes(event))),
                 count: 1,
                 transition,
-                is_peripheral: transition.is_none() && is_peripheral(controller.plan, event),
+                is_peripheral: transition.is_none() && is_peripheral(plan, event),
                 context,
             })
         };

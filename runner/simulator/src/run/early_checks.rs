@@ -31,7 +31,7 @@ impl EarlyChecks {
     pub fn find_violation(&mut self, simulation: &Simulation<'_>) -> bool {
         let controller = &simulation.controller;
         let since_ready = controller.since_ready();
-        if simulation.now() < self.next_ns || since_ready >= controller.injector().quiet_from_ns() {
+        if simulation.now() < self.next_ns || since_ready >= controller.executor().quiet_from_ns() {
             return false;
         }
         self.next_ns = simulation

@@ -22,7 +22,7 @@ pub fn run_without_machines(
     on_boot: &[MachineEvent],
     messages: Vec<(usize, MachineEvent)>,
 ) -> RunOutcome {
-    let mut controller = RunController::new(plan, &super::tape(plan, 1));
+    let mut controller = RunController::new(plan, &super::tape(plan, 1), None);
     let (mut starting, mut up) = (Vec::from_iter(0..plan.nodes.len()), BTreeSet::new());
     let (mut now, mut messages) = (0_u64, messages.into_iter());
     let mut end = None;
@@ -43,7 +43,7 @@ pub fn run_without_machines(
         }
         let message = messages.next().filter(|(node, _)| up.contains(node));
         events.extend(message.map(|(node, it)| event(node, WorldEventKind::Machine(it))));
-        controller.advance(now, events);
+        controller.advance(now, Vec::new(), events);
         controller.check_ready();
         for command in controller.due_commands() {
             match command {
@@ -67,12 +67,9 @@ pub fn run_without_machines(
             .min()
             .unwrap_or(now);
     }
-    controller.close();
-    let summary = WorldSummary::default();
-    controller.finish(
-        end.unwrap_or(RunEndReason::Stopped("too many windows".to_owned())),
-        summary,
-    )
+    let end = end.unwrap_or(RunEndReason::Stopped("too many windows".to_owned()));
+    let ended = controller.end(&end, |_| Default::default());
+    controller.into_outcome(end, ended, WorldSummary::default())
 }
 
 /// Splits a stored run into its event log, as JSON, and the state of its machines.

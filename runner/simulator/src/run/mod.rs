@@ -4,7 +4,7 @@
 //!
 //! The run loop advances the world by one window of virtual time and delivers the window's events to
 //! the controller. The controller passes them to the checkers, the monitors, the logs and the
-//! [fault injector](injector), and returns commands for the world. No result depends on the host's
+//! [fault injector](chaosrun_policies::FaultInjector), and returns commands for the world. No result depends on the host's
 //! clock. A [`RunObserver`] may read it and stop the run, and `costs` reads it for advice.
 //!
 //! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
@@ -25,17 +25,16 @@ mod exhaustive_probe;
 pub mod failure;
 pub mod fuzz;
 pub mod hash_chain;
-pub mod injector;
 pub mod logs;
 pub mod monitor;
 pub mod observed;
 pub mod outcome;
 pub mod outside_changes;
 mod peaks;
+pub mod probes;
 mod simulation;
 pub mod snapshot;
 pub mod suspects;
-pub mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
 pub use call_sites::SiteVisit;
@@ -53,9 +52,8 @@ pub use snapshot::{
 };
 
 pub(crate) use simulation::Simulation;
-pub(crate) use tape_policy::TapePolicy;
 
-use crate::plan::Plan;
+use crate::plan::{ModelRule, Plan};
 use chaosrun_vmm::model::{MachineModel, UnknownModel};
 use chaosrun_vmm::tape::{Tape, TapeRedraw};
 
@@ -85,15 +83,25 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
     }
     if let Some(first) = plan.ready.seed {
         // A rebuild changes the start too. Three variations share each, because starts can be slow.
-        let start = injector::variation_number(plan, seed).map_or(0, |number| number.div_ceil(3));
+        let start =
+            chaosrun_faults::variation_number(plan, seed).map_or(0, |number| number.div_ceil(3));
         tape.set_boot_seed(first.wrapping_add(start));
     }
     tape
 }
 
-/// A fingerprint of the sources of the VMM and of this module. A stored run can be loaded only by a
+/// A fingerprint of the sources of the VMM, the fault injector and this module. A stored run can be loaded only by a
 /// build with the same fingerprint, because another build might not have reached the same state.
 #[must_use]
 pub fn build_id() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
+}
+
+/// A fingerprint of the code that chooses the faults of `plan`. It is empty if the machine model fixes them.
+#[must_use]
+pub fn policies_id(plan: &Plan) -> &'static str {
+    match plan.has(ModelRule::OpenPolicies) {
+        true => env!("CHAOSRUN_POLICIES"),
+        false => "",
+    }
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use crate::outcome::ToolError;
+use chaosrun_faults::InjectionLog;
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::world::WorldCounters;
 use chaosrun_vmm::world::fabric::LinkCounters;
@@ -123,6 +125,26 @@ pub struct RunOutcome {
     pub unhealed: Vec<String>,
     /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
+    /// What the policies asked for, unless that exceeded the limit. A recording stores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<InjectionLog>,
+}
+
+/// Why the results of a run or a branch do not cover everything that has happened in it.
+pub(super) fn unchecked_reason(
+    end: &RunEndReason,
+    floods: Vec<ToolError>,
+    unhealed: &[String],
+    results: &[CheckResult],
+) -> Option<String> {
+    if let RunEndReason::Unimplemented(what) = end {
+        return Some(what.clone());
+    }
+    let floods = floods.into_iter().map(|error| error.message);
+    floods
+        .chain(unhealed.iter().cloned())
+        .next()
+        .or_else(|| incomplete_reason(results))
 }
 
 impl RunOutcome {
@@ -130,13 +152,11 @@ impl RunOutcome {
     /// stops at a failure, or whose nodes do not become ready, counts as fully checked.
     #[must_use]
     pub fn inconclusive_reason(&self, plan: &Plan) -> Option<String> {
-        if let RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) = &self.end {
+        if let RunEndReason::Stopped(why) = &self.end {
             return Some(why.clone());
         }
-        let floods = flood_errors(plan, &self.dropped_messages, &self.counters).into_iter();
-        let mut all = floods.map(|error| error.message);
-        let first = all.next().or_else(|| self.unhealed.first().cloned());
-        first.or_else(|| incomplete_reason(&self.results))
+        let floods = flood_errors(plan, &self.dropped_messages, &self.counters);
+        unchecked_reason(&self.end, floods, &self.unhealed, &self.results)
     }
 
     /// Whether the run violated `property`. Returns `None` if it did not, but ended early or was

@@ -16,7 +16,7 @@ use self::async_io::RingQueues;
 use self::host_files::host_files;
 use crate::outcome::text::line;
 use crate::plan::Plan;
-use crate::replay::timeline::transitions::ThreadTransition;
+use crate::run::probes::ThreadTransition;
 
 pub(super) const RAX: usize = 0;
 

@@ -14,18 +14,18 @@ use super::collect::collect;
 use super::controller::{RunController, WorldSummary};
 use super::costs::CostMeter;
 use super::hash_chain::push_link;
-use super::injector::variation_number;
 use super::logs::captures::is_cut;
 use super::outcome::{RunEndReason, RunOutcome};
 use super::snapshot::EventBatch;
-use super::tape_policy::TapePolicy;
 use crate::host_memory::{OUT_OF_MEMORY, is_shortage};
 use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::ForkSpec;
+use chaosrun_faults::{FaultLedger, variation_number};
+use chaosrun_policies::{CallWatch, RecordedFaults, TapePolicy};
 
-/// How often disks are polled while an ambush waits for unflushed writes. It is not a whole
+/// How often disks are polled while a policy waits for unflushed writes. It is not a whole
 /// millisecond, so that it does not stay in phase with the guests' timers.
 const UNFLUSHED_POLL_NS: u64 = 930_000;
 
@@ -38,6 +38,8 @@ pub struct RunSetup<'a> {
     pub plan: &'a Plan,
     /// The source of all random decisions.
     pub tape: &'a Tape,
+    /// The faults to replay, if the policies are not to choose them.
+    pub recorded: Option<RecordedFaults<'a>>,
     /// The world, before its first window.
     pub world: World,
 }
@@ -193,11 +195,16 @@ pub(crate) struct Simulation<'a> {
 
 impl<'a> Simulation<'a> {
     pub(crate) fn new(setup: RunSetup<'a>) -> Self {
-        let RunSetup { plan, tape, world } = setup;
+        let RunSetup {
+            plan,
+            tape,
+            recorded,
+            world,
+        } = setup;
         let hash_every = plan.run.hash_every_ns.max(1);
         Self {
             world,
-            controller: RunController::new(plan, tape),
+            controller: RunController::new(plan, tape, recorded),
             chain: Vec::new(),
             hash_every,
             next_hash: hash_every,
@@ -240,10 +247,10 @@ impl<'a> Simulation<'a> {
         if let Some(trail) = &mut self.trail {
             trail.orders.deadline_ns = next;
         }
-        if self.controller.watches_calls() {
+        let watch = self.controller.watches();
+        if watch != CallWatch::Nothing {
             self.world.observe_calls(true);
-            self.world
-                .observe_optional_calls(self.controller.injector().watches_reads());
+            self.world.observe_optional_calls(watch == CallWatch::All);
         }
         self.costs
             .measure(&mut self.world, &self.controller, |world| {
@@ -380,12 +387,12 @@ impl<'a> Simulation<'a> {
 
     /// Delivers the world's pending events to the controller.
     pub(crate) fn deliver_events(&mut self) {
-        if self.controller.injector().awaits_writes() {
+        if self.controller.executor().polls_writes() {
             self.world.report_unflushed();
         }
         let events = self.world.take_events();
         let mut traps = self.world.take_trapped_calls();
-        if self.controller.watches_calls() {
+        if self.controller.watches() != CallWatch::Nothing {
             traps.extend(self.world.take_observed_calls());
             self.world.observe_calls(false);
         }
@@ -395,8 +402,7 @@ impl<'a> Simulation<'a> {
         if let Some(trail) = &mut self.trail {
             trail.end_window(EventBatch::new(self.world.now(), &events, &traps));
         }
-        self.controller.on_traps(traps);
-        self.controller.advance(self.now(), events);
+        self.controller.advance(self.now(), traps, events);
     }
 
     fn progress(&self) -> RunProgress {
@@ -412,8 +418,8 @@ impl<'a> Simulation<'a> {
     pub(super) fn next_deadline(&self, now: u64) -> u64 {
         let poll = self
             .controller
-            .injector()
-            .awaits_writes()
+            .executor()
+            .polls_writes()
             .then(|| now.saturating_add(UNFLUSHED_POLL_NS));
         let canary = self
             .controller
@@ -453,26 +459,6 @@ impl<'a> Simulation<'a> {
         Ok(expected)
     }
 
-    /// The triggers and faults so far, with their effects.
-    pub(super) fn fault_account(&mut self) -> ExerciseAccount {
-        let mut account = self.controller.ledger().account(&mut self.world);
-        account
-            .untraced_io
-            .extend(self.world.untraced_io().map(str::to_owned));
-        let plan = self.controller.plan;
-        if !plan.ends_with_workload() {
-            return account;
-        }
-        for (index, node) in plan.nodes.iter().enumerate() {
-            let mounts = node.disks.iter().flat_map(|disk| &disk.mount);
-            let is_in_memory =
-                |file: &&str| !mounts.clone().any(|it| Path::new(file).starts_with(it));
-            let files = self.world.changed_files(index).filter(is_in_memory);
-            account.files_in_memory.extend(files.map(str::to_owned));
-        }
-        account
-    }
-
     pub(crate) fn finish(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
         let plan = self.controller.plan;
         let (mut outcome, mut world) = self.conclude(end)?;
@@ -497,7 +483,11 @@ impl<'a> Simulation<'a> {
         if last.is_none_or(|hash| hash.time != self.world.now()) {
             self.chain.push(self.world.state_hash()?);
         }
-        for command in self.controller.close() {
+        let plan = self.controller.plan;
+        let mut ended = self
+            .controller
+            .end(&end, |ledger| fault_account(plan, ledger, &mut self.world));
+        for command in ended.commands.drain(..) {
             self.world.command(command)?;
         }
         let mut captures_cut = Vec::new();
@@ -518,8 +508,32 @@ impl<'a> Simulation<'a> {
             captures_cut,
             host_errors,
             counters: self.world.counters(),
-            faults: self.fault_account(),
         };
-        Ok((self.controller.finish(end, summary), self.world))
+        Ok((
+            self.controller.into_outcome(end, ended, summary),
+            self.world,
+        ))
     }
+}
+
+/// The triggers and faults so far, with their effects.
+pub(super) fn fault_account(
+    plan: &Plan,
+    ledger: &FaultLedger,
+    world: &mut World,
+) -> ExerciseAccount {
+    let mut account = ledger.account(world);
+    account
+        .untraced_io
+        .extend(world.untraced_io().map(str::to_owned));
+    if !plan.ends_with_workload() {
+        return account;
+    }
+    for (index, node) in plan.nodes.iter().enumerate() {
+        let mounts = node.disks.iter().flat_map(|disk| &disk.mount);
+        let is_in_memory = |file: &&str| !mounts.clone().any(|it| Path::new(file).starts_with(it));
+        let files = world.changed_files(index).filter(is_in_memory);
+        account.files_in_memory.extend(files.map(str::to_owned));
+    }
+    account
 }

@@ -47,7 +47,10 @@ pub(super) struct RestSnapshots<'a> {
 impl<'a> RestSnapshots<'a> {
     /// Takes a snapshot if the stack has just recovered.
     pub fn follow(&mut self, simulation: &mut Simulation<'a>) -> Result<(), RunError> {
-        let rests = simulation.controller.injector().stack_rests();
+        let rests = simulation
+            .controller
+            .survey()
+            .map_or(0, |survey| survey.stack_rests());
         if std::mem::replace(&mut self.rests, rests) != rests && self.all.len() < MAX_SNAPSHOTS {
             self.all
                 .push((simulation.controller.since_ready(), simulation.snapshot()?));
@@ -64,7 +67,7 @@ impl<'a> RestSnapshots<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<(), RunError> {
         let controller = &simulation.controller;
-        let quiet_ns = controller.injector().quiet_from_ns();
+        let quiet_ns = controller.executor().quiet_from_ns();
         let Some(ready_ns) = controller.ready_ns() else {
             return Ok(());
         };

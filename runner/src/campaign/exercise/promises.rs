@@ -1,9 +1,9 @@
 //! The promises of a `tolerates` block that no fault has tested, and lags that ended too early.
 
+use chaosrun_faults::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};
 use chaosrun_language::plan::fault::FaultGenerator;
 use chaosrun_language::scenario::vocab::{ClockKind, DiskKind, FaultKind, NodeKind};
 use chaosrun_outcome::outcome::time::thousands;
-use chaosrun_simulator::run::injector::ledger::{COMPLETED_LAGS, MOVED_NODES, UPGRADED_NODES};
 
 use super::{ExerciseAudit, ShortfallWeight};
 

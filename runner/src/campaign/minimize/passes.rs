@@ -17,7 +17,7 @@ use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_outcome::outcome::time::counted;
 use chaosrun_simulator::executor::runs::execute_runs;
 use chaosrun_simulator::executor::{
-    ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
+    ClusterSpec, ExecutorError, RunExecutor, RunRequest, RunTask, TrialBatchResult, TrialExecutor,
     TrialRequest,
 };
 use chaosrun_simulator::run::RunOutcome;
@@ -388,7 +388,14 @@ impl FindingMinimizer<'_> {
             },
             ..sweep.cluster(&requests[0].tape)
         };
-        let executor = &mut RunExecutor::new(spec.run_task(), sweep.jobs);
+        let task = RunTask {
+            recorded: self
+                .finding
+                .recorded
+                .filter(|_| *candidate == self.finding.unminimized()),
+            ..spec.run_task()
+        };
+        let executor = &mut RunExecutor::new(task, sweep.jobs);
         let observer = self.campaign.silent_observer();
         let outcome = execute_runs(executor, &requests, &observer, &|_, outcome| outcome)
             .pop()??

@@ -180,6 +180,7 @@ impl WorkerProcess<'_> {
             plan,
             images,
             tape: &setup.tape,
+            recorded: None,
             engine_options: setup.engine,
             boots: if setup.use_boot_cache {
                 &self.boots

@@ -142,6 +142,13 @@ impl<'a> IslandCoordinator<'a> {
             .remove_where(|name| job_of(name).is_some_and(is_old));
     }
 
+    /// Deletes the results and states of all jobs.
+    pub fn forget_jobs(&self) -> Result<(), CampaignError> {
+        self.dir
+            .remove_where(|name| job_of(name).is_some())
+            .classify(ErrorClass::Host)
+    }
+
     fn read_state(&self, job: EpochId) -> Result<(ByteBuf, ByteBuf), CampaignError> {
         let path = self.dir.path().join(file_name(job, STATE));
         read_job_file(&path, |bytes| unframe(bytes)).classify(ErrorClass::Host)

@@ -14,6 +14,7 @@ use crate::campaign::finding::FindingCandidate;
 use crate::campaign::known::violations;
 use crate::campaign::minimize::{minimize_finding, report_single_fault};
 use crate::campaign::output::finding_dirs::{DraftFinding, FindingDirs};
+use crate::campaign::recording;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::minimize::Minimized;
@@ -164,7 +165,38 @@ impl<'a> FindingReporter<'a> {
         }
     }
 
-    /// Reports all findings of a search that has stopped, minimized if `explore` asks for that.
+    /// Reports the first `count` findings of the directory as they are, by replaying their recordings.
+    pub fn report_kept(&mut self, count: usize) -> Result<Vec<RunReport>, CampaignError> {
+        let mut reports = Vec::new();
+        for (&number, earlier) in self.dirs.earlier().range(..=count) {
+            // A crash may have left a draft without its recording.
+            if earlier.failed.is_empty() {
+                continue;
+            }
+            let recording = recording::read(&self.dirs.path(number))?;
+            self.count += 1;
+            let out_dir = self
+                .dirs
+                .replace(self.count, &earlier.text)
+                .classify(ErrorClass::Host)?;
+            let sweep = Sweep {
+                recorded: recording.faults(),
+                ..self.sweep.clone()
+            };
+            self.add(reports.push_mut(sweep.run_derived(
+                &out_dir,
+                (&earlier.text, earlier.seed),
+                false,
+            )?));
+            self.dirs
+                .remove_early_reports(self.count)
+                .classify(ErrorClass::Host)?;
+        }
+        Ok(reports)
+    }
+
+    /// Reports all findings of a search that has stopped, minimized if `explore` asks for that, after the
+    /// `reports` of the [kept](Self::report_kept) ones.
     ///
     /// As far as `stop-after` allows, a spare timeline becomes a finding too if no earlier one explains it.
     pub fn report_all(
@@ -172,9 +204,9 @@ impl<'a> FindingReporter<'a> {
         search: &Search,
         explore: &ExploreSpec,
         budget: &SearchBudget,
+        mut reports: Vec<RunReport>,
     ) -> Result<Vec<RunReport>, CampaignError> {
         let failures = search.failure_candidates();
-        let mut reports = Vec::new();
         for (index, failure) in failures.iter().enumerate() {
             let is_new = |report: &&RunReport| {
                 !self
@@ -338,6 +370,7 @@ impl<'a> FindingReporter<'a> {
             timelines: failure.branches,
             from_search: true,
             keep: None,
+            recorded: None,
             deadline: self.sweep.deadline,
         }
     }

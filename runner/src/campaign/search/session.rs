@@ -58,10 +58,15 @@ impl<'a> SearchSession<'a> {
         dirs: &'a FindingDirs<'a>,
         budget: &'a SearchBudget,
     ) -> Self {
-        let checkpoint = SearchCheckpoint {
-            search: resumed.and_then(|checkpoint| checkpoint.search.clone()),
-            ..first_checkpoint(sweep.selected, sweep.seeds[0])
-        };
+        let mut checkpoint = first_checkpoint(sweep.selected, sweep.seeds[0]);
+        if let Some(resumed) = resumed {
+            checkpoint.kept_findings = match resumed.policies == checkpoint.policies {
+                true => resumed.kept_findings,
+                false => dirs.earlier().keys().last().copied().unwrap_or(0),
+            };
+            checkpoint.search.clone_from(&resumed.search);
+            checkpoint.policies.clone_from(&resumed.policies);
+        }
         Self {
             sweep,
             explore,
@@ -70,6 +75,11 @@ impl<'a> SearchSession<'a> {
             budget,
             start: Cell::default(),
         }
+    }
+
+    /// The number of findings that come from a search with other policies.
+    pub const fn kept_findings(&self) -> usize {
+        self.checkpoint.kept_findings
     }
 
     /// Runs the search, and returns its final state and the reason why it stopped. There is no state if the
@@ -86,6 +96,10 @@ impl<'a> SearchSession<'a> {
         let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
         self.persist();
+        let policies = chaosrun_simulator::run::policies_id(plan).to_owned();
+        let has_changed =
+            std::mem::replace(&mut self.checkpoint.policies, policies) != self.checkpoint.policies;
+        let outdated = self.checkpoint.search.take_if(|_| has_changed);
         let nodes = counted(plan.nodes.len() as u64, "node", "nodes");
         let start = || self.start_executor(&mut spec, explore.coverage, &stop);
         let mut executor = match sweep
@@ -110,6 +124,16 @@ impl<'a> SearchSession<'a> {
             .islands
             .map(|_| IslandCoordinator::open(sweep))
             .transpose()?;
+        if let Some(outdated) = outdated {
+            sweep.campaign.note(
+                "this version chooses faults differently, so the search keeps its findings, and continues \
+                 from the ready cluster instead of its earlier snapshots",
+            );
+            search.inherit(outdated);
+            islands
+                .iter()
+                .try_for_each(IslandCoordinator::forget_jobs)?;
+        }
         let fleet = sweep.site.fleet();
         let end_timing = self.budget.time_first_branch();
         let on_branch = |search: &Search| {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chaosrun_outcome::outcome::event::RunEventKind;
 use chaosrun_outcome::outcome::init_event::InitEvent;
-use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
+use chaosrun_simulator::run::probes::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde_json::Value;
 use syscalls::Sysno;

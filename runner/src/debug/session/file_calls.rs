@@ -6,7 +6,7 @@ use std::path::Path;
 
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::workload::IDLE_PROGRAM;
-use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
+use chaosrun_simulator::run::probes::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::{CallKind, TracedCall};
 use syscalls::{Errno, Sysno};

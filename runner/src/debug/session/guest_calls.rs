@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use chaosrun_simulator::guest_exec::encode_named_request;
-use chaosrun_simulator::replay::timeline::observe::SharedProbe;
+use chaosrun_simulator::run::probes::SharedProbe;
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
 use chaosrun_vmm::world::{PowerState, World, WorldCommand};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chaosrun_outcome::outcome::text;
 use chaosrun_outcome::outcome::time::{human_duration, seconds_nanos};
-use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
+use chaosrun_simulator::run::probes::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde::Serialize;
 use serde_json::json;

@@ -10,8 +10,8 @@ use chaosrun_outcome::outcome::text;
 use chaosrun_simulator::guest_exec::{
     AddressSpaceMarker, encode_request, find_address_spaces, run,
 };
-use chaosrun_simulator::replay::timeline::observe::SharedProbe;
 use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
+use chaosrun_simulator::run::probes::SharedProbe;
 use chaosrun_vmm::CpuState;
 use serde::Deserialize;
 use serde_json::json;

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use chaosrun_outcome::outcome::text::line;
-use chaosrun_simulator::replay::timeline::transitions::ThreadTransition;
 use chaosrun_simulator::run::outside_changes::OutsideChangeProbe;
 use chaosrun_simulator::run::outside_changes::host_files::host_files;
+use chaosrun_simulator::run::probes::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::CallKind;
 use syscalls::Sysno;

@@ -2,7 +2,8 @@
 //! single-stepping in both directions, and splitting a range into watchpoints.
 
 use chaosrun_outcome::outcome::time::seconds_nanos;
-use chaosrun_simulator::replay::timeline::transitions::{ThreadTransition, in_user_mode};
+use chaosrun_simulator::replay::timeline::transitions::in_user_mode;
+use chaosrun_simulator::run::probes::ThreadTransition;
 use chaosrun_vmm::{CpuState, WatchSet, Watchpoint};
 
 use super::guest_calls::RSP;

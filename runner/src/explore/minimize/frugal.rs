@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use chaosrun_simulator::run::injector::calls::FaultCall;
-use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
+use chaosrun_faults::FaultCall;
+use chaosrun_policies::released::ENVIRONMENT;
 
 use super::{CandidateTester, MinimizePass, Minimized, Minimizer, Reproducer, ScheduledFault};
 use crate::explore::reproducer::has_source;

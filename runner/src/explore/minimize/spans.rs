@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use chaosrun_language::plan::Plan;
-use chaosrun_simulator::run::injector::environment::ENVIRONMENT;
+use chaosrun_policies::released::ENVIRONMENT;
 use serde_json::Value;
 
 use super::{MinimizePass, Minimizer, SUFFIX, last_ns, reseeded};

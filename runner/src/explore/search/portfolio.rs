@@ -11,11 +11,11 @@ use chaosrun_language::plan::model::{
 use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
-use chaosrun_protocol::{HIGHEST, LOWEST};
-use chaosrun_simulator::run::SiteVisit;
-use chaosrun_simulator::run::injector::permits::{
+use chaosrun_policies::released::{
     allows_dense_faults, allows_lag, least_downtime_ns, restarts_at_once,
 };
+use chaosrun_protocol::{HIGHEST, LOWEST};
+use chaosrun_simulator::run::SiteVisit;
 use chaosrun_simulator::run::observed::ObservedState;
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::Stream;

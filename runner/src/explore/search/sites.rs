@@ -5,12 +5,12 @@ mod exhaustive;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use chaosrun_faults::ARM_AHEAD_NS;
 use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
+use chaosrun_policies::{SiteProbe, TapePolicy};
 use chaosrun_simulator::run::SiteVisit;
 use chaosrun_simulator::run::call_contexts::ContextClass;
-use chaosrun_simulator::run::injector::calls::ARM_AHEAD_NS;
-use chaosrun_simulator::run::tape_policy::{SiteProbe, TapePolicy};
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use chaosrun_vmm::trace::CallKind;

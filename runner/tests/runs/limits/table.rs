@@ -475,6 +475,11 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "MAX_BATCH_BYTES",
     ),
     (
+        "faults, traps and timers that a recording stores",
+        "faults/src/log.rs",
+        "MAX_LOGGED_REQUESTS",
+    ),
+    (
         "what a recording embeds",
         "src/recording/payload.rs",
         "MAX_BLOB_BYTES",

@@ -32,6 +32,12 @@ pub const EXCEPTIONS: &[Allowed] = &[
     },
     Allowed {
         rule: "machine_models",
+        what: "OpenPolicies",
+        paths: &["vmm/model/src/rules.rs"],
+        why: "it is the rule that ends the rules of policies",
+    },
+    Allowed {
+        rule: "machine_models",
         what: "model",
         paths: &[
             "checkers/src/property/sample.rs",

@@ -46,6 +46,28 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &["chaosrun-files", "chaosrun-language", "chaosrun-outcome"],
     ),
     (
+        "chaosrun-faults",
+        &[
+            "chaosrun-chance",
+            "chaosrun-checkers",
+            "chaosrun-language",
+            "chaosrun-outcome",
+            "chaosrun-protocol",
+            "chaosrun-vmm",
+        ],
+    ),
+    (
+        "chaosrun-policies",
+        &[
+            "chaosrun-chance",
+            "chaosrun-checkers",
+            "chaosrun-faults",
+            "chaosrun-language",
+            "chaosrun-outcome",
+            "chaosrun-vmm",
+        ],
+    ),
+    (
         "chaosrun-artifact",
         &[
             "chaosrun-files",
@@ -62,6 +84,8 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-artifact",
             "chaosrun-chance",
             "chaosrun-checkers",
+            "chaosrun-faults",
+            "chaosrun-policies",
             "chaosrun-files",
             "chaosrun-language",
             "chaosrun-outcome",
@@ -96,6 +120,8 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-allocator",
             "chaosrun-artifact",
+            "chaosrun-faults",
+            "chaosrun-policies",
             "chaosrun-chance",
             "chaosrun-checkers",
             "chaosrun-distributed",
@@ -159,7 +185,7 @@ pub const MODULES: &[(&str, &str)] = &[
     ("runner/outcome/src", "outcome"),
     (
         "runner/simulator/src",
-        "allocator crash_report kdl_writer guest_exec host_memory run replay executor",
+        "allocator crash_report kdl_writer fault_text guest_exec host_memory run replay executor",
     ),
     (
         "runner/src",

@@ -15,6 +15,7 @@ const LAST_MODEL_OF_ALL_CODE: u32 = 4;
 const MACHINE_AND_INIT: &[&str] = &[
     "vmm/",
     "runner/artifact/src/",
+    "runner/faults/src/",
     "runner/simulator/src/",
     "runner/src/boot/",
 ];

@@ -1,7 +1,6 @@
 //! Replaying a span of the run with a probe attached, and searching the run span by span.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::MachineProbe;
@@ -9,6 +8,7 @@ use chaosrun_vmm::world::WorldError;
 
 use super::ReplayTimeline;
 use crate::plan::model::EngineSetting;
+use crate::run::probes::SharedProbe;
 use crate::run::{NoopObserver, RunError};
 
 /// The length of a search's first span. Most searches end nearby, and probes can be slow.
@@ -17,26 +17,6 @@ const FIRST_SPAN_NS: u64 = 100_000;
 const MAX_DIVERSION_NS: u64 = 10_000_000_000;
 /// The length of slices while a search looks for the one that it then single-steps.
 pub(super) const COARSE_INSTRUCTIONS: u64 = 4096;
-
-/// A probe that its owner can read while a world has it.
-pub struct SharedProbe<P>(Arc<Mutex<P>>);
-
-impl<P: MachineProbe + 'static> SharedProbe<P> {
-    /// Wraps a probe.
-    pub fn new(probe: P) -> Self {
-        Self(Arc::new(Mutex::new(probe)))
-    }
-
-    /// The handle to attach to a machine.
-    pub fn handle(&self) -> Option<Arc<Mutex<dyn MachineProbe>>> {
-        Some(self.0.clone())
-    }
-
-    /// Locks the probe.
-    pub fn get(&self) -> MutexGuard<'_, P> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl ReplayTimeline<'_> {
     /// Replays `span` with `probe` on a node, or less of it once `is_done`. Ends at the span's start.

@@ -9,31 +9,7 @@ use chaosrun_vmm::machine::{MachineProbe, ProbedSlice, ProbedThread};
 use super::ReplayTimeline;
 use super::observe::COARSE_INSTRUCTIONS;
 use crate::run::RunError;
-
-/// A system call, or a return to user mode. The fields are those of [`ProbedThread`].
-#[derive(Debug, Clone, Copy)]
-pub struct ThreadTransition {
-    /// Whether this is a system call.
-    pub is_call: bool,
-    /// The virtual time.
-    pub at_ns: u64,
-    /// The index of the vCPU.
-    pub vcpu: usize,
-    /// The thread's identity.
-    pub thread: u64,
-}
-
-impl ThreadTransition {
-    /// The transition that a probed thread is making.
-    pub fn of(thread: &ProbedThread<'_>) -> Self {
-        Self {
-            is_call: thread.is_call,
-            at_ns: thread.at_ns,
-            vcpu: thread.vcpu as usize,
-            thread: thread.identity.thread,
-        }
-    }
-}
+use crate::run::probes::ThreadTransition;
 
 /// Whether a vCPU is at privilege level 3.
 pub fn in_user_mode(cpu: &CpuState) -> bool {

@@ -31,7 +31,7 @@ fn is_open(result: &CheckResult) -> bool {
 impl RunController<'_> {
     /// Schedules a check once a workload reports that it has read its data back.
     pub(super) fn await_early_end(&mut self, time_ns: u64, status: &Value) {
-        if self.injector.is_short() && self.quiet && !status["keys_read"].is_null() {
+        if self.executor().is_short() && self.quiet && !status["keys_read"].is_null() {
             self.early_end.next_check_ns = Some(time_ns.saturating_add(FIRST_CHECK_NS));
         }
     }
@@ -43,7 +43,7 @@ impl RunController<'_> {
 
     pub(super) fn check_early_end(&mut self) {
         let now_ns = self.now_ns;
-        if self.early_end.is_done && self.injector.is_settled() {
+        if self.early_end.is_done && self.executor().is_settled() {
             self.early_end.decided_ns.get_or_insert(now_ns);
         }
         if self
@@ -57,7 +57,7 @@ impl RunController<'_> {
         if self.verdicts(&RunEndReason::Complete).iter().any(is_open) {
             let waited_ns = self
                 .since_ready()
-                .saturating_sub(self.injector.quiet_from_ns());
+                .saturating_sub(self.executor().quiet_from_ns());
             self.early_end.next_check_ns =
                 Some(now_ns.saturating_add(RECHECK_NS.max(waited_ns / 4)));
         } else {

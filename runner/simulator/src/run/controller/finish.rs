@@ -1,15 +1,32 @@
-//! The end of a run: its verdicts and its outcome.
+//! The end of a run or a branch: its verdicts, and the outcome of a run.
 
+use chaosrun_faults::{FaultLedger, InjectionLog};
 use chaosrun_vmm::world::WorldCommand;
 
 use super::{RunController, WorldSummary};
 use crate::outcome::event::RunEventKind;
+use crate::outcome::exercise::ExerciseAccount;
 use crate::property::observation::{ObservationKind, RunPhase};
 use crate::property::{CheckResult, Checkers, RunEnd, RunEndKind};
 use crate::run::logs::console::ConsoleReader;
 use crate::run::logs::excerpt::LogExcerpt;
 use crate::run::logs::notes::notes;
+use crate::run::monitor::rate_limit::TokenBucket;
 use crate::run::outcome::{RunEndReason, RunOutcome};
+
+/// What is known at the end of a run or a branch.
+pub(in crate::run) struct TimelineEnd {
+    pub results: Vec<CheckResult>,
+    /// The triggers and faults, with their effects.
+    pub account: ExerciseAccount,
+    /// A message for each fault that could not be undone.
+    pub unhealed: Vec<String>,
+    /// The number of SDK messages that the rate limit has dropped, per node.
+    pub dropped_messages: Vec<u64>,
+    /// The commands for the world that were still pending.
+    pub commands: Vec<WorldCommand>,
+    pub requests: Option<InjectionLog>,
+}
 
 impl RunController<'_> {
     /// Translates the reason for the run's end for the checkers.
@@ -34,64 +51,92 @@ impl RunController<'_> {
         }
     }
 
-    /// Closes the fault injector at the end of the run, and returns any remaining commands for the
-    /// world.
-    pub fn close(&mut self) -> Vec<WorldCommand> {
-        let (actions, unhealed) = self.injector.close(self.since_ready());
-        self.unhealed = unhealed;
-        self.apply_actions(actions)
+    /// Ends the timeline. Every check at the end of a run belongs here, so that it applies to the branches of
+    /// a search too. `measure` reads the effects of the faults from the world.
+    pub fn end(
+        &mut self,
+        reason: &RunEndReason,
+        measure: impl FnOnce(&FaultLedger) -> ExerciseAccount,
+    ) -> TimelineEnd {
+        let requests = self.injector.executor.kept_log().take();
+        // In a timeline that is only interrupted, init may yet answer.
+        if self.end_reason().is_some() {
+            let now = self.since_ready();
+            self.injector.executor.give_up_requests(now);
+        }
+        let (actions, unhealed) = self.injector.executor.close();
+        let commands = self.apply_actions(actions);
+        let results = self.final_results(reason);
+        let mut account = measure(self.ledger());
+        let complete_results = (*reason == RunEndReason::Complete).then_some(&results[..]);
+        self.operations
+            .complete(self.plan, &mut account, complete_results);
+        account.longest_outage_ns = self.traffic.longest_outage_ns;
+        TimelineEnd {
+            results,
+            account,
+            unhealed,
+            dropped_messages: self.rate_limits.iter().map(TokenBucket::dropped).collect(),
+            commands,
+            requests,
+        }
     }
 
-    /// Terminates the incomplete console lines and announces the end of the run.
-    pub(super) fn end_consoles(&mut self) {
+    /// The verdicts that the run would have if it ended now. The run can still continue.
+    pub fn verdicts(&self, reason: &RunEndReason) -> Vec<CheckResult> {
+        self.clone().final_results(reason)
+    }
+
+    /// The results of the checkers, and those about whether the run has checked all that it should.
+    fn final_results(&mut self, reason: &RunEndReason) -> Vec<CheckResult> {
+        if self.end_reason().is_none() {
+            self.checkers.forget_unfinished_lines();
+        }
         let now = self.now_ns;
         for node in 0..self.console_readers.len() {
             self.with_console_lines(now, node, |console, sink| console.end(sink));
         }
         self.emit(now, None, None, ObservationKind::Phase(RunPhase::End));
-    }
-
-    pub(super) fn end_for_checkers(&self, end: &RunEndReason) -> RunEnd {
-        RunEnd {
-            time_ns: self.now_ns,
-            kind: self.end_kind(end),
-        }
-    }
-
-    /// Adds the built-in results about whether the run checked everything that it should have.
-    pub(super) fn with_completeness(
-        &self,
-        end: &RunEndReason,
-        mut results: Vec<CheckResult>,
-    ) -> Vec<CheckResult> {
-        let is_complete = *end == RunEndReason::Complete;
+        let end = RunEnd {
+            time_ns: now,
+            kind: self.end_kind(reason),
+        };
+        let mut results =
+            std::mem::replace(&mut self.checkers, Checkers::new(self.plan)).finish(&end);
+        let is_complete = *reason == RunEndReason::Complete;
         if is_complete {
-            let wrecked = self.injector.control.defer_recovery(&mut results);
+            let executor = self.executor();
+            let wrecked = executor.control.defer_recovery(&mut results);
             results.extend(self.startup.check_starts(&wrecked));
-            results.extend(self.injector.check_tests());
-            self.injector.explain_missing_checks(&mut results);
+            results.extend(executor.driver.check_tests());
+            executor.driver.explain_missing_checks(&mut results);
         }
-        results.extend(self.check_start_crash(end, &results));
+        results.extend(self.check_start_crash(reason, &results));
         self.lost
-            .apply(self.plan, is_complete.then_some(self.now_ns), &mut results);
+            .apply(self.plan, is_complete.then_some(now), &mut results);
         results
     }
 
-    /// Computes the verdicts and the outcome of a run that has ended.
-    pub fn finish(mut self, end: RunEndReason, summary: WorldSummary) -> RunOutcome {
+    /// The outcome of a whole run, after [`Self::end`].
+    pub fn into_outcome(
+        mut self,
+        end: RunEndReason,
+        ended: TimelineEnd,
+        summary: WorldSummary,
+    ) -> RunOutcome {
         let now = self.now_ns;
-        self.end_consoles();
-        let checker_end = self.end_for_checkers(&end);
-        let dropped_messages = self.dropped_messages();
+        let TimelineEnd {
+            results,
+            account,
+            unhealed,
+            dropped_messages,
+            commands: _,
+            requests,
+        } = ended;
+        let account = Box::new(account);
         let faults = std::mem::take(&mut self.recorder.faults);
-        let test_notes =
-            (end == RunEndReason::Complete).then(|| self.injector.test_notes(self.since_ready()));
-        let checkers = std::mem::replace(&mut self.checkers, Checkers::new(self.plan));
-        let results = self.with_completeness(&end, checkers.finish(&checker_end));
-        let account = Box::new(self.account(
-            summary.faults,
-            (end == RunEndReason::Complete).then_some(&results),
-        ));
+        let test_notes = (end == RunEndReason::Complete)
+            .then(|| self.executor().driver.test_notes(self.since_ready()));
         let last_events = self
             .traffic
             .to_event(self.plan)
@@ -105,7 +150,8 @@ impl RunController<'_> {
             notes: Vec::new(),
             caveats: summary.caveats.into_iter().collect(),
             host_errors: summary.host_errors,
-            unhealed: self.unhealed,
+            unhealed,
+            requests,
             end,
             ready_ns: self.ready_ns,
             end_ns: now,

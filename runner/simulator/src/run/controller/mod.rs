@@ -20,9 +20,6 @@ use self::start_crash::StartCrashStage;
 use super::activity::{ActivityClock, RareActivity};
 use super::costs::NodeWork;
 use super::failure::ObservedFailure;
-use super::injector::{
-    CommandResult, FaultAction, FaultInjector, FaultLedger, FaultTransition, class_for_checkers,
-};
 use super::logs::console::ConsoleReader;
 use super::logs::excerpt::LogExcerpt;
 use super::logs::fault_log::FaultLog;
@@ -40,7 +37,6 @@ use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{FailedToStart, RunEndReason};
 use super::peaks::PeakTracker;
 use crate::outcome::RunEvent;
-use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
 use crate::property::MAJORITY_EVENT;
@@ -48,6 +44,12 @@ use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, RunPhase,
 };
 use crate::property::{CheckResult, Checkers};
+use chaosrun_faults::{
+    CommandResult, FaultAction, FaultExecutor, FaultLedger, FaultTransition, class_for_checkers,
+};
+use chaosrun_policies::{
+    CallWatch, FaultInjector, GuestOutput, RecordedFaults, released::TimelineSurvey,
+};
 
 const INIT_PID: u32 = 1;
 
@@ -88,8 +90,6 @@ pub(super) struct RunController<'a> {
     pub survives_failures: bool,
     early_end: EarlyEnd,
     start_crash: StartCrashStage,
-    /// A message for each fault that could not be undone.
-    unhealed: Vec<String>,
     /// The state that the guests have published, which guides a search.
     observed_state: ObservedState,
     /// The peaks of its values, while a branch runs.
@@ -117,18 +117,16 @@ pub(super) struct WorldSummary {
     pub host_errors: Vec<String>,
     /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
-    /// The triggers and faults, with their effects.
-    pub faults: ExerciseAccount,
 }
 
 impl<'a> RunController<'a> {
     /// Creates the controller for a run that has not started.
-    pub fn new(plan: &'a Plan, tape: &Tape) -> Self {
+    pub fn new(plan: &'a Plan, tape: &Tape, recorded: Option<RecordedFaults<'a>>) -> Self {
         let nodes = plan.nodes.len();
         let consoles = plan.nodes.iter().map(|node| ConsoleReader::new(&node.name));
         Self {
             plan,
-            injector: FaultInjector::new(plan, tape),
+            injector: FaultInjector::new(plan, tape, recorded),
             checkers: Checkers::new(plan),
             readiness: ReadinessMonitor::new(plan),
             startup: StartupMonitor::new(plan),
@@ -153,7 +151,6 @@ impl<'a> RunController<'a> {
             survives_failures: false,
             early_end: EarlyEnd::default(),
             start_crash: StartCrashStage::default(),
-            unhealed: Vec::new(),
             observed_state: ObservedState::default(),
             log_patterns: LogPatterns::from_plan(plan),
             keeps_logs: true,
@@ -167,6 +164,7 @@ impl<'a> RunController<'a> {
     /// are not affected.
     pub fn disable_logs(&mut self) {
         self.keeps_logs = false;
+        *self.injector.executor.kept_log() = None;
         self.recorder = EventRecorder::new(self.plan.nodes.len());
         self.consoles = empty_consoles(self.plan);
     }
@@ -176,7 +174,9 @@ impl<'a> RunController<'a> {
         let nodes = self.plan.nodes.len();
         let record = std::mem::replace(&mut self.recorder, EventRecorder::new(nodes));
         let consoles = std::mem::replace(&mut self.consoles, empty_consoles(self.plan));
+        let requests = self.injector.executor.kept_log().take();
         let mut copy = self.clone();
+        *self.injector.executor.kept_log() = requests;
         copy.keeps_logs = false;
         self.recorder = record;
         self.consoles = consoles;
@@ -188,19 +188,20 @@ impl<'a> RunController<'a> {
         self.injector.switch_tape(self.since_ready(), tape);
     }
 
+    /// Lets the policies choose the faults from now on, if those have come from a recording.
+    pub fn leave_recording(&mut self) {
+        self.injector.hand_over(self.since_ready());
+    }
+
     /// Whether a property has definitely failed, in a way that ends a branch.
     pub fn has_failed(&self) -> bool {
         self.failed
             && (!self.survives_failures || self.checkers.has_failed_fatally())
-            && !self.injector.is_running_final_tests()
+            && !self.executor().driver.is_running_final_tests()
     }
 
     pub fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
-        let strength = self
-            .injector
-            .index
-            .is_exhaustive()
-            .then_some(self.faults.strength);
+        let strength = (!self.plan.faults.exhaustive.is_empty()).then_some(self.faults.strength);
         ObservedFailure {
             strength,
             ..self.faults.failure(violation)
@@ -217,34 +218,33 @@ impl<'a> RunController<'a> {
         &self.injector
     }
 
+    /// The state of the faults and the tests.
+    pub fn executor(&self) -> &FaultExecutor<'a> {
+        &self.injector.executor
+    }
+
+    /// What the policies could do in a branch from here.
+    pub fn survey(&mut self) -> Option<TimelineSurvey<'_, 'a>> {
+        self.injector.survey(self.since_ready())
+    }
+
     /// The count of triggers and faults, which the run loop completes with the world's counters.
     pub fn ledger(&mut self) -> &mut FaultLedger {
-        &mut self.injector.control.ledger
+        &mut self.injector.executor.control.ledger
     }
 
     /// Starts the account of a branch.
     pub fn restart_account(&mut self) {
-        self.injector.control.ledger.restart();
+        self.injector.executor.control.ledger.restart();
         self.operations.restart();
         self.traffic.longest_outage_ns = 0;
     }
 
-    /// Completes the account of the faults. `results` are those of a run that reached its end.
-    pub fn account(
-        &self,
-        mut faults: ExerciseAccount,
-        results: Option<&[CheckResult]>,
-    ) -> ExerciseAccount {
-        self.operations.complete(self.plan, &mut faults, results);
-        faults.longest_outage_ns = self.traffic.longest_outage_ns;
-        faults
-    }
-
     pub fn work_of(&self, node: usize) -> NodeWork {
-        match self.injector.running_suite_command(node) {
+        match self.executor().driver.running_suite_command(node) {
             Some(index) => NodeWork::Command(index),
             None if self.ready_ns.is_none() => NodeWork::FirstStart,
-            None if self.injector.is_serving(node) => NodeWork::Running,
+            None if self.executor().nodes().is_serving(node) => NodeWork::Running,
             None => NodeWork::Restart,
         }
     }
@@ -253,31 +253,16 @@ impl<'a> RunController<'a> {
         self.recorder.fault_events()
     }
 
-    /// See [`FaultInjector::hurry_to_checks`].
+    /// See [`chaosrun_faults::TestDriver::hurry_to_checks`].
     pub fn hurry_to_checks(&mut self) {
-        self.injector.hurry_to_checks(self.since_ready());
+        let now = self.since_ready();
+        self.injector
+            .input(|it, _| it.driver.hurry_to_checks(now, &mut it.control));
     }
 
     /// The number of faults injected so far.
     pub fn fault_count(&self) -> u64 {
         self.recorder.faults.values().sum()
-    }
-
-    /// The verdicts that the run would have if it ended now. The run can still continue.
-    pub fn verdicts(&self, end: &RunEndReason) -> Vec<CheckResult> {
-        let mut controller = self.clone();
-        if self.end_reason().is_none() {
-            controller.checkers.forget_unfinished_lines();
-        }
-        controller.end_consoles();
-        let checker_end = controller.end_for_checkers(end);
-        let checkers = controller.checkers;
-        self.with_completeness(end, checkers.finish(&checker_end))
-    }
-
-    /// The number of SDK messages that the rate limit has dropped, per node.
-    pub fn dropped_messages(&self) -> Vec<u64> {
-        self.rate_limits.iter().map(TokenBucket::dropped).collect()
     }
 
     /// When all nodes became ready, if they have.
@@ -289,7 +274,7 @@ impl<'a> RunController<'a> {
     pub fn end_ns(&self) -> u64 {
         match self.ready_ns {
             Some(ready) => {
-                let latest = ready.saturating_add(self.injector.duration_ns());
+                let latest = ready.saturating_add(self.executor().duration_ns());
                 self.early_end.decided_ns.unwrap_or(latest)
             }
             None => self.plan.ready.within_ns,
@@ -341,13 +326,13 @@ impl<'a> RunController<'a> {
     pub fn next_fault_ns(&self) -> Option<u64> {
         Some(
             self.ready_ns?
-                .saturating_add(self.injector.next_deadline()?),
+                .saturating_add(self.executor().next_deadline()?),
         )
     }
 
-    /// Advances to `now` and processes the world's `events` since the last call, which must be
-    /// sorted by time.
-    pub fn advance(&mut self, now: u64, events: Vec<WorldEvent>) {
+    /// Advances to `now` and processes the world's `events` since the last call, which must be sorted by
+    /// time. `calls` are those at which traps have stopped nodes, and those that the policies watch.
+    pub fn advance(&mut self, now: u64, calls: Vec<CallEvent>, events: Vec<WorldEvent>) {
         // Checkers, readiness and triggers depend on the order of events. Out-of-order events would
         // give a wrong verdict.
         let before = self.now_ns;
@@ -358,6 +343,8 @@ impl<'a> RunController<'a> {
             "events are unsorted or outside the window {before}..={now}: {events:?}"
         );
         self.now_ns = now;
+        self.injector.end_window(now);
+        calls.into_iter().for_each(|call| self.on_call(call));
         // Process the events before the idle flush and the checkers' clock, which both use `now`.
         for event in events {
             self.on_world_event(event);
@@ -379,7 +366,7 @@ impl<'a> RunController<'a> {
         if all {
             tracing::debug!(at_ns = self.now_ns, "all nodes are ready");
             self.ready_ns = Some(self.now_ns);
-            self.injector.control.sync_containers();
+            self.injector.input(|it, _| it.control.sync_containers());
             let kind = ObservationKind::Phase(RunPhase::Ready);
             self.emit(self.now_ns, None, None, kind);
         }
@@ -400,16 +387,16 @@ impl<'a> RunController<'a> {
         let mut commands = self.apply_actions(crash);
         commands.extend(self.due_reboots());
         for node in self.start_order.take_due(self.plan, self.now_ns) {
-            self.injector.control.start_programs(node);
+            self.injector.input(|it, _| it.control.start_programs(node));
         }
         if self.quiet
             && let Some(health) = &self.health
         {
-            self.injector.health_problem = health.problem(self.now_ns);
+            self.injector.executor.driver.health_problem = health.problem(self.now_ns);
         }
         let actions = match self.ready_ns {
             Some(_) => self.injector.advance(self.since_ready()),
-            None => self.injector.control.take_startup_actions(),
+            None => self.injector.executor.control.take_startup_actions(),
         };
         commands.extend(self.apply_actions(actions));
         self.follow_majority();
@@ -418,10 +405,11 @@ impl<'a> RunController<'a> {
 
     /// Tells the checkers and the monitor which servers are healthy, if that may have changed.
     fn follow_majority(&mut self) {
-        if self.ready_ns.is_none() || !self.injector.take_change_of_health(self.since_ready()) {
+        let now = self.since_ready();
+        if self.ready_ns.is_none() || !self.injector.executor.take_change_of_health(now) {
             return;
         }
-        let majority = self.injector.healthy_majority();
+        let majority = self.executor().healthy_majority();
         self.traffic.set_majority(self.now_ns, majority.is_some());
         if self
             .plan
@@ -446,28 +434,30 @@ impl<'a> RunController<'a> {
         operations
     }
 
-    /// Whether [`Self::on_traps`] needs all calls. Those of start-up are left out, because a cached start
-    /// may come from a run that did not watch them.
-    pub fn watches_calls(&self) -> bool {
-        self.ready_ns.is_some() && self.injector.watches_calls()
+    /// The calls that [`Self::advance`] needs. Those of start-up are left out, because a cached start may
+    /// come from a run that did not watch them.
+    pub fn watches(&self) -> CallWatch {
+        match self.ready_ns {
+            Some(_) => self.injector.watches(),
+            None => CallWatch::Nothing,
+        }
     }
 
-    /// Passes on the calls at which traps have stopped nodes, and those that the injector watches.
-    pub fn on_traps(&mut self, traps: Vec<CallEvent>) {
-        for event in traps {
-            if event.traps.is_empty() {
-                self.injector.on_call(&event);
-                continue;
-            }
-            if self.start_crash.on_trap(&event) {
-                continue;
-            }
-            let at = event
+    fn on_call(&mut self, call: CallEvent) {
+        if call.traps.is_empty() {
+            self.tell_policies(self.now_ns, call.node, GuestOutput::Call(&call));
+        } else if !self.start_crash.on_trap(&call) {
+            let at = call
                 .time
                 .as_nanos()
                 .saturating_sub(self.ready_ns.unwrap_or(0));
-            self.injector.on_trap(at, event);
+            self.injector.input(|it, _| it.on_trap(at, call));
         }
+    }
+
+    fn tell_policies(&mut self, time: u64, node: usize, output: GuestOutput<'_>) {
+        let since_ready = self.ready_ns.map(|ready| time.saturating_sub(ready));
+        self.injector.observe(since_ready, node, output);
     }
 
     /// Why the run must end now, if it must.
@@ -512,7 +502,7 @@ impl<'a> RunController<'a> {
         for node in 0..self.lifecycles.len() {
             // A fault may already have restarted the node.
             if self.lifecycles[node].take_due_reboot(self.now_ns)
-                && self.injector.on_node_reboot(since, node)
+                && self.injector.input(|it, _| it.on_node_reboot(since, node))
             {
                 commands.push(WorldCommand::Start { node });
             }

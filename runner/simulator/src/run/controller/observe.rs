@@ -21,11 +21,11 @@ use crate::property::observation::{
     ProcessExitStatus, StuckKind,
 };
 use crate::property::{ATTEMPT_EVENT, MAJORITY_EVENT};
-use crate::run::injector::BURST_PROCESS;
-use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
 use crate::run::logs::excerpt::LogExcerpt;
 use crate::run::observed::ObservedValue;
+use chaosrun_faults::BURST_PROCESS;
+use chaosrun_policies::GuestOutput;
 
 const RELAYED_EVENTS: [&str; 6] = [
     SERVER_EVENT,
@@ -47,7 +47,7 @@ impl RunController<'_> {
             WorldEventKind::Machine(event) => self.on_machine_event(time, node, event),
             WorldEventKind::Stopped(stop) => self.on_node_stopped(time, node, &stop),
             WorldEventKind::Unflushed { bytes } => {
-                self.injector.on_unflushed(self.since_ready(), node, bytes)
+                self.tell_policies(self.now_ns, node, GuestOutput::Unflushed(bytes))
             }
             WorldEventKind::Started => {
                 self.startup.on_start(node);
@@ -125,16 +125,14 @@ impl RunController<'_> {
     fn on_console_line(&mut self, time: u64, node: usize, line: &ConsoleLine<'_>) {
         self.lifecycles[node].on_console_line(line.text);
         self.lost.console_line(node, line);
-        self.injector.control.watch_for_wreck(node, line.text);
+        self.injector
+            .executor
+            .control
+            .watch_for_wreck(node, line.text);
         if self.readiness.on_console_line(node, line) {
             self.emit_node_change(time, node, NodeChange::Ready);
         }
-        let since_ready = self.ready_ns.map(|ready| time.saturating_sub(ready));
-        self.injector.on_role_line(since_ready, node, line);
-        if let Some(since) = since_ready {
-            self.injector
-                .observe(since, node, GuestActivity::Console(line));
-        }
+        self.tell_policies(time, node, GuestOutput::Console(line));
         if line.ended {
             self.on_activity(time, Some(node), line.text);
             for (name, value) in self.log_patterns.clone().values_in(line.text) {
@@ -158,11 +156,12 @@ impl RunController<'_> {
             list.extend(rare);
         }
         if let Some(node) = node {
-            self.injector.on_activity(self.since_ready(), node, text);
-            if let Some(rare) = rare {
-                self.injector
-                    .follow_activity(self.since_ready(), node, rare.class);
-            }
+            let rare_class = rare.map(|rare| rare.class);
+            self.tell_policies(
+                self.now_ns,
+                node,
+                GuestOutput::Activity { text, rare_class },
+            );
         }
     }
 
@@ -189,12 +188,12 @@ impl RunController<'_> {
             if let ObservationKind::Init(report) = &mut kind
                 && pid == Some(INIT_PID)
             {
+                let now = self.since_ready();
                 self.injector
-                    .excuse_casualty(self.since_ready(), node, report);
+                    .input(|it, _| it.excuse_casualty(now, node, report));
             }
             if let ObservationKind::Publish { key, value } = &kind {
-                let at = self.ready_ns.map(|ready| time.saturating_sub(ready));
-                self.injector.on_role_value(at, node, key, value);
+                self.tell_policies(time, node, GuestOutput::Value { key, value });
             }
             if let ObservationKind::History(step) = &kind {
                 self.on_history_step(time, node, step);
@@ -207,7 +206,8 @@ impl RunController<'_> {
             let became_ready = match &kind {
                 ObservationKind::Setup { details } => {
                     let at = self.ready_ns.map(|ready| time.saturating_sub(ready));
-                    self.injector.on_program_ready(at, node);
+                    self.injector
+                        .input(|it, source| it.on_program_ready(at, node, source));
                     if details.get(BY_PROBE).is_none() {
                         self.readiness.on_program_setup();
                     }
@@ -243,20 +243,20 @@ impl RunController<'_> {
     }
 
     fn on_guest_event(&mut self, time: u64, node: usize, name: &str, details: &serde_json::Value) {
+        let now = self.since_ready();
         if name == TestCommands::EVENT
             && let Ok(listing) = TestListing::deserialize(details)
         {
-            self.injector
-                .on_test_listing(self.since_ready(), node, listing);
+            self.injector.input(|it, _| {
+                it.driver
+                    .on_test_listing(now, node, listing, &mut it.control)
+            });
         }
-        if let Some(ready) = self.ready_ns {
-            let since = time.saturating_sub(ready);
-            self.injector
-                .observe(since, node, GuestActivity::Event(name));
-        }
+        self.tell_policies(time, node, GuestOutput::Event(name));
         if name == WORKLOAD_EVENT {
             self.operations.on_workload_status(self.plan, details);
             self.injector
+                .executor
                 .acknowledgements
                 .on_recoveries(details["recoveries"].as_u64().unwrap_or(0));
             self.await_early_end(time, details);
@@ -270,10 +270,13 @@ impl RunController<'_> {
         }
         if name == "chaosrun.stop-faults" {
             self.injector
-                .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
+                .input(|it, _| it.stop_faults(now, details["ns"].as_u64().unwrap_or(0)));
         }
         if name == OUTPUT_EVENT {
-            self.injector.on_command_output(node, details);
+            self.injector
+                .executor
+                .driver
+                .on_command_output(node, details);
         }
     }
 
@@ -284,6 +287,7 @@ impl RunController<'_> {
             .on_history_step(&self.plan.nodes[node].name, step);
         let at = self.ready_ns.map_or(0, |ready| time.saturating_sub(ready));
         self.injector
+            .executor
             .acknowledgements
             .on_history_step(at, node, step);
         match step.step {
@@ -319,32 +323,29 @@ impl RunController<'_> {
     fn on_init_report(&mut self, node: usize, report: &InitObservation) {
         // Use the current time, not the event's: any resulting fault starts now.
         let since = self.since_ready();
-        match report {
-            InitObservation::Stage(name) if name == "mounted" => {
-                self.injector.on_disks_mounted(node)
-            }
-            InitObservation::Stage(name) if name == CHOOSING_STAGE => {
-                self.injector.control.choose_guest(node)
-            }
+        self.injector.input(|it, source| match report {
+            InitObservation::Stage(name) if name == "mounted" => it.on_disks_mounted(node),
+            InitObservation::Stage(name) if name == CHOOSING_STAGE => it.control.choose_guest(node),
             // From this stage on, init accepts requests.
             InitObservation::Stage(name) if name == "workloads" => {
-                self.injector.on_init_listening(since, node)
+                it.on_init_listening(since, node)
             }
             InitObservation::Command { id, failure } => {
                 let failure = failure.as_deref();
-                self.injector.on_init_reply(since, node, *id, failure);
+                it.on_init_reply(since, node, *id, failure, source);
             }
             InitObservation::Started { .. }
             | InitObservation::Ended { .. }
             | InitObservation::NotStarted { .. } => {
-                self.injector.on_process_report(since, node, report)
+                it.on_process_report(since, node, report, source)
             }
             _ => {}
-        }
+        });
     }
 
     fn on_node_stopped(&mut self, time: u64, node: usize, stop: &MachineStop) {
-        self.injector.on_node_exit(node);
+        self.injector
+            .input(|it, source| it.on_node_exit(node, source));
         self.lifecycles[node].ending = Some(stop.to_string());
         let change = match stop {
             MachineStop::Reached => return,
@@ -420,12 +421,13 @@ impl RunController<'_> {
         if let ObservationKind::Event { name, details } = &observation.kind
             && name == SUITE_EVENT
         {
-            self.injector.on_suite_event(details);
+            self.injector.executor.driver.on_suite_event(details);
             self.operations.on_suite_event(details);
             if let Some(ready) = self.ready_ns
                 && details["code"] == 0
             {
                 self.injector
+                    .executor
                     .acknowledgements
                     .on_success(time.saturating_sub(ready));
             }

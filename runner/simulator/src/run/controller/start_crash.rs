@@ -1,5 +1,6 @@
 //! The crash in a node's first start. The fault injector begins only once the cluster is ready.
 
+use chaosrun_faults::completeness_result;
 use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap, TRAP_STOP_NS};
 use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
@@ -7,9 +8,8 @@ use super::RunController;
 use crate::outcome::Verdict;
 use crate::outcome::event::InjectedFault;
 use crate::property::CheckResult;
-use crate::run::injector::{FaultAction, FaultTransition};
-use crate::run::monitor::evidence::completeness_result;
 use crate::run::outcome::RunEndReason;
+use chaosrun_faults::{FaultAction, FaultTransition};
 
 /// The ID of the trap and of the fault, which the injector never reaches.
 const CRASH_ID: u64 = 1 << 62;
@@ -80,7 +80,8 @@ impl RunController<'_> {
         };
         let node = crash.node;
         self.start_crash = StartCrashStage::Done;
-        self.injector.on_node_exit(node);
+        self.injector
+            .input(|it, source| it.on_node_exit(node, source));
         self.lifecycles[node].on_reset(self.now_ns);
         self.readiness.on_crash(node);
         let record = FaultAction::Record {

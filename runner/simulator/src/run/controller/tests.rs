@@ -247,7 +247,7 @@ impl FakeWorld {
 type ControllerResponse = (Vec<WorldCommand>, Option<u64>, Option<RunEndReason>);
 
 fn deliver(controller: &mut RunController<'_>, (now, events): &FakeBatch) -> ControllerResponse {
-    controller.advance(*now, events.clone());
+    controller.advance(*now, Vec::new(), events.clone());
     controller.check_ready();
     let commands = controller.due_commands();
     (
@@ -259,7 +259,7 @@ fn deliver(controller: &mut RunController<'_>, (now, events): &FakeBatch) -> Con
 
 /// Runs a controller against the fake world, and returns the events of every window.
 fn recorded_run(plan: &Plan) -> Vec<FakeBatch> {
-    let mut controller = RunController::new(plan, &Tape::new(3));
+    let mut controller = RunController::new(plan, &Tape::new(3), None);
     let mut world = FakeWorld::new();
     let mut all = Vec::new();
     let mut next = 0;
@@ -284,8 +284,8 @@ fn finish_run(
         .iter()
         .map(|batch| deliver(&mut controller, batch))
         .collect();
-    controller.close();
-    let outcome = controller.finish(RunEndReason::Complete, WorldSummary::default());
+    let ended = controller.end(&RunEndReason::Complete, |_| Default::default());
+    let outcome = controller.into_outcome(RunEndReason::Complete, ended, WorldSummary::default());
     let json = serde_json::to_string(&outcome).expect("an outcome serializes");
     (responses, json, outcome)
 }
@@ -294,7 +294,7 @@ fn finish_run(
 fn a_clone_taken_mid_run_produces_the_same_outcome() {
     let plan = plan();
     let run = recorded_run(&plan);
-    let begin = RunController::new(&plan, &Tape::new(3));
+    let begin = RunController::new(&plan, &Tape::new(3), None);
     let (whole, report, outcome) = finish_run(begin.clone(), &run);
     // The comparison is meaningful only if the run has varied verdicts, faults and reboots.
     for verdict in [Verdict::Pass, Verdict::Fail] {
@@ -324,8 +324,8 @@ fn a_clone_taken_mid_run_produces_the_same_outcome() {
 
 /// A controller at 5 ms of virtual time.
 fn at_five(plan: &Plan) -> RunController<'_> {
-    let mut controller = RunController::new(plan, &Tape::new(3));
-    controller.advance(5 * MS, Vec::new());
+    let mut controller = RunController::new(plan, &Tape::new(3), None);
+    controller.advance(5 * MS, Vec::new(), Vec::new());
     controller
 }
 
@@ -343,36 +343,36 @@ fn events(at: &[u64]) -> Vec<WorldEvent> {
 fn events_in_time_order_are_accepted() {
     let plan = plan();
     let mut controller = at_five(&plan);
-    controller.advance(9 * MS, events(&[5, 6, 6, 9]));
-    controller.advance(9 * MS, events(&[9]));
+    controller.advance(9 * MS, Vec::new(), events(&[5, 6, 6, 9]));
+    controller.advance(9 * MS, Vec::new(), events(&[9]));
 }
 
 #[test]
 #[should_panic(expected = "time went back")]
 fn time_does_not_go_back() {
     let plan = plan();
-    at_five(&plan).advance(4 * MS, Vec::new());
+    at_five(&plan).advance(4 * MS, Vec::new(), Vec::new());
 }
 
 #[test]
 #[should_panic(expected = "outside the window")]
 fn events_from_the_past_are_rejected() {
     let plan = plan();
-    at_five(&plan).advance(9 * MS, events(&[4]));
+    at_five(&plan).advance(9 * MS, Vec::new(), events(&[4]));
 }
 
 #[test]
 #[should_panic(expected = "outside the window")]
 fn events_from_the_future_are_rejected() {
     let plan = plan();
-    at_five(&plan).advance(9 * MS, events(&[10]));
+    at_five(&plan).advance(9 * MS, Vec::new(), events(&[10]));
 }
 
 #[test]
 #[should_panic(expected = "events are unsorted")]
 fn unsorted_events_are_rejected() {
     let plan = plan();
-    at_five(&plan).advance(9 * MS, events(&[7, 6]));
+    at_five(&plan).advance(9 * MS, Vec::new(), events(&[7, 6]));
 }
 
 #[test]

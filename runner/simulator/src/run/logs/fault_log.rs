@@ -8,11 +8,12 @@ use chaosrun_vmm::trace::CallKind;
 use crate::outcome::event::{FaultStage, InjectedFault};
 use crate::property::CheckResult;
 use crate::run::failure::{ObservedFailure, ProbedSite};
-use crate::run::injector::{FaultCall, FaultTransition, PROBE};
+use chaosrun_faults::{FaultCall, FaultTransition};
+use chaosrun_policies::released::PROBE;
 
 /// Times are nanoseconds of virtual time.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FaultLog {
+pub struct FaultLog {
     /// The start time of each active fault, by ID.
     began: BTreeMap<u64, u64>,
     /// When each kind of fault was first injected.
@@ -84,7 +85,7 @@ impl FaultLog {
     }
 
     /// Builds the event for a fault's transition at `now`.
-    pub(crate) fn record(
+    pub fn record(
         &mut self,
         now: u64,
         id: u64,

@@ -6,7 +6,7 @@
 pub mod captures;
 pub(super) mod console;
 pub(super) mod excerpt;
-pub(super) mod fault_log;
+pub mod fault_log;
 mod hints;
 pub mod new_errors;
 pub mod notes;

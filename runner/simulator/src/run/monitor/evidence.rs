@@ -1,6 +1,7 @@
 //! Tracking of guest output that was dropped or could not be parsed. Such output may have contained
 //! a violation, so it makes the run inconclusive.
 
+use chaosrun_faults::completeness_result;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::input::InputStatus;
@@ -204,13 +205,6 @@ fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
                 if plan.node_sets.get(on).is_none_or(|set| set.iter().any(|name| name == node))
         )
     })
-}
-
-/// The result of a built-in property about whether the run checked everything that it should have.
-pub(crate) fn completeness_result(name: &str, verdict: Verdict, reason: &str) -> CheckResult {
-    let mut result = CheckResult::new(name, PropertyKind::Always, verdict, reason);
-    result.origin = PropertyOrigin::BuiltIn;
-    result
 }
 
 /// Why a run was not fully checked, according to its [`completeness_result`]s. Gaps that another

@@ -8,9 +8,9 @@
 //! waiting, because a sibling program, an orphaned child or a restart may still make the node
 //! ready.
 
+use chaosrun_faults::completeness_result;
 use std::collections::BTreeMap;
 
-use super::evidence::completeness_result;
 use crate::outcome::Verdict;
 use crate::outcome::text::short_line;
 use crate::outcome::time::human_duration;

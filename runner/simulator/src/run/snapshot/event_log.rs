@@ -10,8 +10,8 @@ use chaosrun_vmm::world::{SnapshotReadError, WorldEvent, WorldEventKind};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
-use crate::run::injector::FaultLedger;
 use crate::run::logs::captures::PartialCaptures;
+use chaosrun_faults::FaultLedger;
 
 /// The limit on a serialized event log, which includes all console output and SDK messages.
 const MAX_EVENT_LOG_BYTES: u64 = 4 << 30;

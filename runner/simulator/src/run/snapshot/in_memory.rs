@@ -6,9 +6,9 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{World, WorldSnapshot};
 
 use crate::plan::model::ForkSpec;
-use crate::run::TapePolicy;
 use crate::run::controller::RunController;
 use crate::run::simulation::{RunError, Simulation};
+use chaosrun_policies::TapePolicy;
 
 /// An in-memory snapshot of a run: the world, the controller and the position in the plan.
 #[derive(Clone)]
@@ -90,6 +90,7 @@ impl<'a> Simulation<'a> {
         };
         self.world.branch(&from.world, &self.tape)?;
         self.update_pct_pass(from.tape.schedule());
+        self.controller.leave_recording();
         self.controller.switch_tape(&self.tape);
         Ok(())
     }

@@ -86,7 +86,12 @@ pub(crate) fn run_cached(
     resources: &HostResources<'_>,
     observer: &mut dyn RunObserver,
 ) -> Result<RunOutcome, RunError> {
-    let setup = |world| RunSetup { plan, tape, world };
+    let setup = |world| RunSetup {
+        plan,
+        tape,
+        recorded: None,
+        world,
+    };
     let power_on = || cluster::world(plan, images, tape, resources.clone()).map(setup);
     let Some(name) = cache_key(plan, images, tape) else {
         return crate::run::run(power_on()?, observer);
@@ -186,7 +191,12 @@ impl UncachedStart {
             return Ok(Ok(None));
         };
         let world = cluster::world(plan, images, tape, resources.clone())?;
-        let mut simulation = Simulation::new(RunSetup { plan, tape, world });
+        let mut simulation = Simulation::new(RunSetup {
+            plan,
+            tape,
+            recorded: None,
+            world,
+        });
         let mut started = None;
         simulation.event_batches = Some(Vec::new());
         let keep = |simulation: &mut Simulation<'_>| {

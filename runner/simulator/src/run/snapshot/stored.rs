@@ -156,8 +156,7 @@ impl Simulation<'_> {
                     return Err(RunError::OtherPlan);
                 }
             }
-            self.controller.on_traps(traps);
-            self.controller.advance(now.as_nanos(), events);
+            self.controller.advance(now.as_nanos(), traps, events);
             before = Some(now.as_nanos());
         }
         Ok(reseeded)

@@ -8,8 +8,8 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldSnapshot};
 
 use super::event_log::EventBatch;
 use crate::host_memory::{resident_bytes, snapshot_budget};
-use crate::run::injector::FaultLedger;
 use crate::run::simulation::{RunError, Simulation};
+use chaosrun_faults::FaultLedger;
 
 /// The virtual time between two snapshots, which is about that of a crash and its recovery.
 const MARK_EVERY_NS: u64 = 2_000_000_000;
@@ -114,9 +114,11 @@ impl Simulation<'_> {
         if own != *orders || self.controller.end_reason().is_some() {
             return false;
         }
-        self.controller.on_traps(batch.traps.clone());
-        self.controller
-            .advance(batch.now.as_nanos(), batch.events.clone());
+        self.controller.advance(
+            batch.now.as_nanos(),
+            batch.traps.clone(),
+            batch.events.clone(),
+        );
         !self.controller.has_failed() && batch.now.as_nanos() < self.pause_ns
     }
 

@@ -4,7 +4,7 @@
 //! seconds without any novelty, and need runs that continue regardless. So each strategy has a stage of
 //! either kind.
 
-use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_policies::TapePolicy;
 use chaosrun_vmm::tape::{Stream, Tape};
 use serde::{Deserialize, Serialize};
 

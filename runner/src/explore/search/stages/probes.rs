@@ -1,8 +1,8 @@
 //! The stages that inject a fault at a call or an edge of an earlier branch.
 
 use chaosrun_language::plan::model::SearchTechnique;
-use chaosrun_simulator::run::injector::crash_states::crashes_of_attempt;
-use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_policies::TapePolicy;
+use chaosrun_policies::released::crashes_of_attempt;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 

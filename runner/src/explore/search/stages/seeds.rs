@@ -1,7 +1,7 @@
 //! The stages that run new seeds from the root.
 
 use chaosrun_language::plan::model::SearchTechnique;
-use chaosrun_simulator::run::tape_policy::TapePolicy;
+use chaosrun_policies::TapePolicy;
 use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::model::{SearchTechnique, StartCrash, StartSpec};
-use chaosrun_simulator::run::injector::permits::allows_early_crash;
+use chaosrun_policies::released::allows_early_crash;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
