@@ -4,7 +4,7 @@
 //! and test commands. Neither touches the world: they take reports, and return [`FaultAction`]s. As in the
 //! plan, their times are nanoseconds since all nodes became ready.
 //!
-//! A [`FaultSource`] chooses the faults. In a new run, that is the crate `chaosrun-policies`, which draws
+//! A [`RequestSource`] chooses the faults. In a new run, that is the crate `chaosrun-policies`, which draws
 //! them with a [`FaultResolver`]. In a replay, it is a [`LogReader`] of the recording's [`InjectionLog`].
 
 mod action;
@@ -31,7 +31,7 @@ pub use executor::{ActiveFault, FaultExecutor};
 pub use fault_call::{ARM_AHEAD_NS, FaultCall, mounted_disk, triggering_call};
 pub use kinds::{DrawContext, draw_action_choice, draw_effect, draw_partial_layout};
 pub use log::{InjectionLog, LogReader, MAX_LOGGED_REQUESTS};
-pub use request::{Cue, FaultPurpose, FaultRequest, FaultSource, ResolvedFault};
+pub use request::{Cue, FaultPurpose, FaultRequest, RequestSource, ResolvedFault};
 pub use resolver::nearby::variation_number;
 pub use resolver::plan_index::PlanIndex;
 pub use resolver::streams::{FaultStreams, log_uniform_over, occurrence_stream};

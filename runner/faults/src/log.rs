@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Cue, FaultExecutor, FaultRequest, FaultSource};
+use crate::{Cue, FaultExecutor, FaultRequest, RequestSource};
 
 /// The most requests in a log. A run that makes more has none.
 pub const MAX_LOGGED_REQUESTS: usize = 2_000_000;
@@ -61,7 +61,7 @@ impl LogWriter {
     }
 }
 
-/// A [`FaultSource`] that repeats the requests of a log.
+/// A [`RequestSource`] that repeats the requests of a log.
 #[derive(Debug, Clone)]
 pub struct LogReader<'l> {
     requests: &'l [(LogPosition, FaultRequest)],
@@ -127,7 +127,7 @@ impl<'l> LogReader<'l> {
     }
 }
 
-impl<'p> FaultSource<'p> for LogReader<'_> {
+impl<'p> RequestSource<'p> for LogReader<'_> {
     fn on_cue(&mut self, _: Cue<'_>, executor: &mut FaultExecutor<'p>) {
         self.catch_up(executor);
     }

@@ -13,7 +13,7 @@ use crate::executor::effect::ResolvedEffect;
 use crate::{FaultExecutor, TimerId};
 
 /// Chooses the faults of a run: either policies, or the log of a recording.
-pub trait FaultSource<'p> {
+pub trait RequestSource<'p> {
     /// Makes any requests that follow from a cue. A request can cause further cues before it returns.
     fn on_cue(&mut self, cue: Cue<'_>, executor: &mut FaultExecutor<'p>);
 }

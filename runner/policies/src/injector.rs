@@ -1,6 +1,6 @@
 //! The fault injector (Jepsen's nemesis): an executor, and the policies or the log that direct it.
 
-use chaosrun_faults::{FaultAction, FaultExecutor, FaultSource, InjectionLog, LogReader};
+use chaosrun_faults::{FaultAction, FaultExecutor, InjectionLog, LogReader, RequestSource};
 use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_vmm::tape::{StreamState, Tape};
 use chaosrun_vmm::world::OperationCommand;
@@ -106,7 +106,7 @@ impl<'p> FaultInjector<'p> {
     /// machine model needs a rule.
     pub fn input<T>(
         &mut self,
-        report: impl FnOnce(&mut FaultExecutor<'p>, &mut dyn FaultSource<'p>) -> T,
+        report: impl FnOnce(&mut FaultExecutor<'p>, &mut dyn RequestSource<'p>) -> T,
     ) -> T {
         self.catch_up();
         self.executor.count_input();

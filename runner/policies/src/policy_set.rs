@@ -1,6 +1,6 @@
 //! All policies of a run, as one source of faults.
 
-use chaosrun_faults::{Cue, FaultExecutor, FaultSource};
+use chaosrun_faults::{Cue, FaultExecutor, RequestSource};
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 
 use crate::released::ReleasedPolicies;
@@ -91,7 +91,7 @@ impl<'p> PolicySet<'p> {
     }
 }
 
-impl<'p> FaultSource<'p> for PolicySet<'p> {
+impl<'p> RequestSource<'p> for PolicySet<'p> {
     fn on_cue(&mut self, cue: Cue<'_>, executor: &mut FaultExecutor<'p>) {
         let now = Some(executor.now());
         let event = match cue {

@@ -214,6 +214,9 @@ pub(super) fn check_single_seed(options: &RunOptions) -> Result<(), CampaignErro
     }
 }
 
+const RERUN_NOTE: &str =
+    "running each finding once more for the reports; a second Ctrl-C leaves them in findings/";
+
 /// Runs or resumes the search of one scenario, and reports its findings. Without findings, it reports the
 /// scenario's own run. It calls `begin` once the directory has no other search.
 pub(super) fn run(
@@ -223,8 +226,7 @@ pub(super) fn run(
     discard_findings: bool,
     begin: impl FnOnce() -> Result<(), CampaignError>,
 ) -> Result<SweepResult, CampaignError> {
-    let campaign = sweep.campaign;
-    let out_dir = sweep.out_dir;
+    let (campaign, out_dir) = (sweep.campaign, sweep.out_dir);
     let strategies = strategies(sweep, explore)?;
     note_idle_cores(sweep, explore);
     let dirs = match resumed {
@@ -248,10 +250,7 @@ pub(super) fn run(
     let was_cancelled = campaign.is_cancelled();
     let has_findings = search.as_ref().is_some_and(|it| !it.found.is_empty());
     if was_cancelled && has_findings {
-        campaign.note(
-            "running each finding once more for the reports; a second Ctrl-C leaves them in \
-             findings/",
-        );
+        campaign.note(RERUN_NOTE);
     }
     let mut reporter = FindingReporter::new(sweep, &dirs);
     let mut reports = reporter.report_kept(kept_findings)?;

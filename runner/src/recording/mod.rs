@@ -3,8 +3,8 @@
 //! A run is a function of its machine model (the version of the simulator's behavior), its plan
 //! (the compiled scenario), its seed and its tape (the seed's random decisions, with any
 //! overrides). A [`Recording`] stores those inputs, the faults that were injected, the nodes' boot images,
-//! and the results to compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`] adds the
-//! state of a run at one virtual time, and a [`MachineSnapshot`] holds a single machine.
+//! and the results to compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`]
+//! adds the state of a run at one virtual time, and a [`MachineSnapshot`] holds a single machine.
 //! [`chaosrun_simulator::run::snapshot`] lists all forms of saved state.
 
 mod bundle;

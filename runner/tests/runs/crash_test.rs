@@ -295,7 +295,7 @@ fn unusable_options_are_refused_before_anything_runs() {
         ),
         (
             &[&commands[..], &["--seeds", "1..2"]].concat(),
-            "no range of seeds",
+            "unexpected argument '--seeds'",
         ),
         (
             &[&commands[..], &["--image", "app:1", "--filesystem", "xfs"]].concat(),

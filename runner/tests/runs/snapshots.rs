@@ -18,7 +18,7 @@ const NONDETERMINISM: Option<i32> = Some(6);
 /// The header of a snapshot file.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRSNAP\r\n",
-    version: 4,
+    version: 5,
 };
 
 /// Runs a subcommand, asserts its exit code, and returns its output.

@@ -6,7 +6,7 @@ use chaosrun_vmm::world::OperationCommand;
 use serde::{Deserialize, Serialize};
 
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::executor::init_requests::RequestPurpose;
 use crate::kinds::{
@@ -56,7 +56,7 @@ impl<'p> FaultExecutor<'p> {
         at: u64,
         id: u64,
         effect: ResolvedEffect,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) -> Option<UndoStep> {
         match effect {
             ResolvedEffect::Network(effect) => self.perform_on_network(effect, policy),
@@ -78,7 +78,7 @@ impl<'p> FaultExecutor<'p> {
         &mut self,
         id: u64,
         part: impl Fn(&UndoStep) -> bool,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let Some(active) = self.active.get_mut(&id) else {
             return;

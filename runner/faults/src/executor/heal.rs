@@ -2,7 +2,7 @@
 
 use chaosrun_protocol::control::Action as GuestAction;
 
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::executor::effect::ResolvedEffect;
 use crate::kinds::{NetworkEffect, NodeEffect};
 use crate::{ActiveFault, FaultExecutor};
@@ -57,7 +57,7 @@ impl<'p> FaultExecutor<'p> {
             })
     }
 
-    pub(crate) fn heal_by_name(&mut self, name: &str, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn heal_by_name(&mut self, name: &str, policy: &mut dyn RequestSource<'p>) {
         let mut ids = Vec::new();
         for (id, fault) in &mut self.active {
             if is_ended_by(fault, name) {

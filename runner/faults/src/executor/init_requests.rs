@@ -10,7 +10,7 @@ use chaosrun_checkers::property::observation::InitObservation;
 use chaosrun_protocol::control::Action as GuestAction;
 
 use crate::Cue;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::ResolvedFault;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
@@ -160,7 +160,7 @@ impl<'p> FaultExecutor<'p> {
         node: usize,
         command: u64,
         failure: Option<&str>,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         self.on_disk_check(node, command, failure.is_some(), policy);
         self.on_write_back_reply(now, node, command);
@@ -210,7 +210,7 @@ impl<'p> FaultExecutor<'p> {
 
     /// Forgets the requests and in-guest effects of a node that has gone down. Changes to its date
     /// persist.
-    pub(crate) fn on_node_down(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn on_node_down(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         self.control.nodes.get_mut(node).end_incarnation();
         self.cue(Cue::ProgramsStopped(node), policy);
         self.driver.drop_node_commands(node, &mut self.control);

@@ -12,8 +12,8 @@ use crate::executor::budget::{BudgetUsage, FaultCost};
 use crate::executor::workloads::needs_burst;
 use crate::resolver::PreparedFault;
 use crate::{
-    ActiveFault, Cue, FaultAction, FaultExecutor, FaultPurpose, FaultRequest, FaultSource,
-    FaultTransition, ResolvedFault,
+    ActiveFault, Cue, FaultAction, FaultExecutor, FaultPurpose, FaultRequest, FaultTransition,
+    RequestSource, ResolvedFault,
 };
 
 impl<'p> FaultExecutor<'p> {
@@ -100,7 +100,7 @@ impl<'p> FaultExecutor<'p> {
     pub fn start_fault(
         &mut self,
         mut fault: ResolvedFault,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) -> u64 {
         assert!(
             self.is_advancing,
@@ -162,16 +162,13 @@ impl<'p> FaultExecutor<'p> {
             FaultTransition::Begin
         };
         // The record must precede the fault's commands, but only now is it known whether the fault lasts.
-        let (source, event) = (fault.source, fault.event);
-        self.control.actions.insert(
-            record,
-            FaultAction::Record {
-                id,
-                source,
-                stage,
-                fault: event,
-            },
-        );
+        let action = FaultAction::Record {
+            id,
+            source: fault.source,
+            stage,
+            fault: fault.event,
+        };
+        self.control.actions.insert(record, action);
         for node in fault.missed {
             let why = "the node's init was not accepting commands";
             self.control.record_ineffective(id, node, why, false);
@@ -203,7 +200,7 @@ impl<'p> FaultExecutor<'p> {
     ///
     /// # Panics
     /// As for [`Self::start_fault`].
-    pub fn end_fault(&mut self, id: u64, policy: &mut dyn FaultSource<'p>) {
+    pub fn end_fault(&mut self, id: u64, policy: &mut dyn RequestSource<'p>) {
         assert!(
             self.is_advancing,
             "a fault can end only at a timer or a trap"
@@ -218,7 +215,7 @@ impl<'p> FaultExecutor<'p> {
         self.control.queue.add(at_ns, ScheduledEvent::EndFault(id));
     }
 
-    pub(crate) fn undo_fault(&mut self, id: u64, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn undo_fault(&mut self, id: u64, policy: &mut dyn RequestSource<'p>) {
         let Some(active) = self.active.get_mut(&id) else {
             return;
         };
@@ -231,7 +228,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Removes a fault that has nothing left to undo from the active set, and records its end.
-    pub(crate) fn retire_fault(&mut self, id: u64, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn retire_fault(&mut self, id: u64, policy: &mut dyn RequestSource<'p>) {
         let Some(fault) = self.active.remove(&id) else {
             return;
         };
@@ -252,7 +249,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Frees the budget of a fault that has ended, and announces its end.
-    fn release(&mut self, id: u64, fault: &FaultEvent, policy: &mut dyn FaultSource<'p>) {
+    fn release(&mut self, id: u64, fault: &FaultEvent, policy: &mut dyn RequestSource<'p>) {
         self.budget.end(id);
         self.control.ledger.end(id);
         self.control.note_end_of_starvation(fault);

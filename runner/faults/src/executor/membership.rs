@@ -6,7 +6,7 @@ use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::{MOVE_ADDRESSES, START_PROGRAMS, SYNC_DISKS};
 
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use chaosrun_language::plan::Plan;
@@ -134,7 +134,7 @@ impl<'p> FaultExecutor<'p> {
         &mut self,
         at: u64,
         node: usize,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         match self.control.nodes.get_mut(node).reboot {
             None => return,

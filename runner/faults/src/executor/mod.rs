@@ -37,7 +37,7 @@ use crate::executor::traps::CallTraps;
 use crate::executor::workloads::WARM_UP_NS;
 use crate::log::LogWriter;
 use crate::{
-    Cue, FaultAction, FaultPurpose, FaultRequest, FaultSource, InjectionLog, PlanIndex, TimerId,
+    Cue, FaultAction, FaultPurpose, FaultRequest, InjectionLog, PlanIndex, RequestSource, TimerId,
 };
 
 /// A fault that has started and not yet ended.
@@ -56,7 +56,7 @@ pub struct ActiveFault {
     pub(crate) impact: FaultImpact,
 }
 
-/// Applies, budgets, logs and undoes the faults that a [`FaultSource`] requests.
+/// Applies, budgets, logs and undoes the faults that a [`RequestSource`] requests.
 ///
 /// It draws nothing for them, so the same requests and reports always give the same commands.
 #[derive(Debug, Clone)]
@@ -116,7 +116,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Schedules the tests, the quiet period, and whatever `policy` wants.
-    pub fn start(&mut self, policy: &mut dyn FaultSource<'p>) {
+    pub fn start(&mut self, policy: &mut dyn RequestSource<'p>) {
         self.driver.schedule(&mut self.control);
         self.control
             .queue
@@ -162,7 +162,7 @@ impl<'p> FaultExecutor<'p> {
         &mut self.log.kept
     }
 
-    pub(crate) fn cue(&mut self, cue: Cue<'_>, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn cue(&mut self, cue: Cue<'_>, policy: &mut dyn RequestSource<'p>) {
         self.log.step();
         self.cue_depth += 1;
         policy.on_cue(cue, self);
@@ -270,7 +270,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Handles all events that are due at or before `now`, and returns the resulting actions.
-    pub fn advance(&mut self, now: u64, policy: &mut dyn FaultSource<'p>) -> Vec<FaultAction> {
+    pub fn advance(&mut self, now: u64, policy: &mut dyn RequestSource<'p>) -> Vec<FaultAction> {
         self.is_advancing = true;
         while let Some((id, event)) = self.control.queue.pop_due(now) {
             // A fault that started in the past would be logged after its own consequences.
@@ -294,7 +294,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Reports that a node stopped by itself, which makes it ineligible for most faults.
-    pub fn on_node_exit(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    pub fn on_node_exit(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         self.control.nodes.mark_exited(node);
         self.on_node_down(node, policy);
     }
@@ -310,7 +310,7 @@ impl<'p> FaultExecutor<'p> {
         starts
     }
 
-    fn handle(&mut self, id: TimerId, event: ScheduledEvent, policy: &mut dyn FaultSource<'p>) {
+    fn handle(&mut self, id: TimerId, event: ScheduledEvent, policy: &mut dyn RequestSource<'p>) {
         let at = id.at_ns();
         match event {
             ScheduledEvent::Timer => self.cue(Cue::Timer(id), policy),
@@ -344,7 +344,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Powers on the nodes of the `load` and `check` commands.
-    fn start_suite(&mut self, policy: &mut dyn FaultSource<'p>) {
+    fn start_suite(&mut self, policy: &mut dyn RequestSource<'p>) {
         self.driver.on_suite_start();
         for node in 0..self.plan.nodes.len() {
             match self.plan.nodes[node].runs_suite {
@@ -355,7 +355,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Heals all faults and restarts all killed nodes. No fault starts afterwards.
-    fn begin_quiet_period(&mut self, at: u64, policy: &mut dyn FaultSource<'p>) {
+    fn begin_quiet_period(&mut self, at: u64, policy: &mut dyn RequestSource<'p>) {
         self.cue(Cue::Quiet, policy);
         self.heal_all(policy);
         for node in 0..self.plan.nodes.len() {
@@ -373,7 +373,7 @@ impl<'p> FaultExecutor<'p> {
         self.driver.on_quiet_period(at, &mut self.control);
     }
 
-    fn heal_all(&mut self, policy: &mut dyn FaultSource<'p>) {
+    fn heal_all(&mut self, policy: &mut dyn RequestSource<'p>) {
         for id in self.active.keys().copied().collect::<Vec<u64>>() {
             self.undo_fault(id, policy);
         }

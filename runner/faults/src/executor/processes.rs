@@ -5,7 +5,7 @@ use chaosrun_language::scenario::vocab::Family;
 use serde_json::json;
 
 use crate::Cue;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::executor::membership::CleanReboot;
 use crate::{CommandResult, FaultExecutor};
 
@@ -19,7 +19,7 @@ impl<'p> FaultExecutor<'p> {
         now: u64,
         node: usize,
         report: &InitObservation,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         self.track_service(node, report);
         if let InitObservation::Ended {

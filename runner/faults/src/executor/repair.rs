@@ -5,7 +5,7 @@ use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::{CHECK_DISKS, WATCH_HEALTH};
 
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use chaosrun_checkers::property::observation::{InitObservation, ProcessExitStatus};
 use chaosrun_language::plan::ModelRule;
@@ -76,7 +76,7 @@ impl<'p> FaultExecutor<'p> {
         node: usize,
         request: u64,
         has_failed: bool,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let status = self.control.nodes.get_mut(node);
         if status.disk_check.take_if(|id| *id == request).is_some() {

@@ -7,7 +7,7 @@ use chaosrun_vmm::trace::{CallEvent, CallFate, CallTrap, TRAP_STOP_NS};
 use chaosrun_vmm::world::OperationCommand;
 
 use crate::control::queue::ScheduledEvent;
-use crate::{Cue, FaultCall, FaultExecutor, FaultRequest, FaultSource};
+use crate::{Cue, FaultCall, FaultExecutor, FaultRequest, RequestSource};
 
 /// How long a thread is held so that init can apply a fault before the thread continues.
 pub(crate) const INIT_HOLD_NS: u64 = 50_000_000;
@@ -91,7 +91,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Offers the call at which traps have stopped `node` for faults, and lets the node continue.
-    pub(crate) fn handle_trap(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn handle_trap(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         let Some(event) = self.calls.stopped.remove(&node) else {
             return;
         };

@@ -8,7 +8,7 @@ use chaosrun_protocol::node::BIN;
 
 use crate::Cue;
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::ledger::COMPLETED_LAGS;
 use crate::control::queue::ScheduledEvent;
@@ -80,7 +80,7 @@ impl<'p> FaultExecutor<'p> {
         at: u64,
         id: u64,
         total: u64,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let Some(fault) = self.active.get(&id) else {
             return;
@@ -107,7 +107,7 @@ impl<'p> FaultExecutor<'p> {
         &mut self,
         at: Option<u64>,
         node: usize,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let was_restarted = self.control.nodes.get_mut(node).is_ready.replace(true) == Some(false);
         if was_restarted && let Some(at) = at {

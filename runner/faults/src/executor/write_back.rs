@@ -3,7 +3,7 @@
 use chaosrun_protocol::setup::WRITE_BACK;
 
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::queue::ScheduledEvent;
 use crate::kinds::NodeEffect;
 use chaosrun_language::plan::fault::CrashState;
@@ -27,7 +27,7 @@ impl<'p> FaultExecutor<'p> {
         node: usize,
         pages: CrashState,
         effect: NodeEffect,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         if !self.control.nodes.accepts_requests(node) {
             self.perform_on_node(at, fault, effect, policy);
@@ -79,7 +79,7 @@ impl<'p> FaultExecutor<'p> {
         at: u64,
         node: usize,
         request: u64,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         if let Some(pending) = self
             .control

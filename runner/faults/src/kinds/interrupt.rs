@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{DrawContext, MS};
 use crate::Cue;
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
@@ -187,7 +187,7 @@ impl<'p> FaultExecutor<'p> {
         id: u64,
         node: usize,
         period_ns: u64,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let Some(active) = self.active.get(&id) else {
             return;

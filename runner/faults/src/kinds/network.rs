@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DrawContext, MS, draw_partial_layout};
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
 use crate::resolver::FaultResolver;
@@ -270,7 +270,7 @@ impl<'p> FaultExecutor<'p> {
     pub(crate) fn perform_on_network(
         &mut self,
         effect: NetworkEffect,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) -> Option<UndoStep> {
         match effect {
             NetworkEffect::Link(fault) => {
@@ -291,7 +291,7 @@ impl<'p> FaultExecutor<'p> {
         }
     }
 
-    fn heal(&mut self, networks: &[usize], policy: &mut dyn FaultSource<'p>) {
+    fn heal(&mut self, networks: &[usize], policy: &mut dyn RequestSource<'p>) {
         let on = |undo: &UndoStep| matches!(undo, UndoStep::Network(of) if networks.contains(&of.network));
         let hit: Vec<u64> = self
             .active

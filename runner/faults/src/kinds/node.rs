@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::DrawContext;
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
@@ -310,7 +310,7 @@ impl<'p> FaultExecutor<'p> {
         at: u64,
         id: u64,
         effect: NodeEffect,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) -> Option<UndoStep> {
         match effect {
             NodeEffect::Down {
@@ -386,13 +386,13 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// A reset is not a power loss: the disks keep their unflushed writes.
-    pub(crate) fn reset_node(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn reset_node(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         self.forget_pauses(node, policy);
         self.start_node(node, policy);
     }
 
     /// Starts a new boot of a node. Active faults continue to apply to it.
-    pub(crate) fn start_node(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    pub(crate) fn start_node(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         self.on_node_down(node, policy);
         if std::mem::take(&mut self.control.nodes.get_mut(node).moves_at_next_boot) {
             self.control.move_addresses(node);
@@ -405,7 +405,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Ends all pauses of a node.
-    fn resume(&mut self, at: u64, node: usize, policy: &mut dyn FaultSource<'p>) {
+    fn resume(&mut self, at: u64, node: usize, policy: &mut dyn RequestSource<'p>) {
         let status = self.control.nodes.get_mut(node);
         let pauses = std::mem::take(&mut status.pauses);
         if pauses.is_empty() {
@@ -429,7 +429,7 @@ impl<'p> FaultExecutor<'p> {
         node: usize,
         torn: Chance,
         restart_after: Option<u64>,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         let status = self.control.nodes.get_mut(node);
         status.down = true;
@@ -448,7 +448,7 @@ impl<'p> FaultExecutor<'p> {
     }
 
     /// Discards the pauses of a node that goes down, so that they do not apply to its next boot.
-    fn forget_pauses(&mut self, node: usize, policy: &mut dyn FaultSource<'p>) {
+    fn forget_pauses(&mut self, node: usize, policy: &mut dyn RequestSource<'p>) {
         for id in std::mem::take(&mut self.control.nodes.get_mut(node).pauses) {
             self.discard_undo(
                 id,

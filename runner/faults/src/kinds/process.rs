@@ -8,7 +8,7 @@ use super::DrawContext;
 use super::NodeEffect;
 use crate::Cue;
 use crate::FaultExecutor;
-use crate::FaultSource;
+use crate::RequestSource;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
 use crate::resolver::FaultResolver;
 use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
@@ -138,7 +138,7 @@ impl<'p> FaultExecutor<'p> {
         at: u64,
         id: u64,
         node: usize,
-        policy: &mut dyn FaultSource<'p>,
+        policy: &mut dyn RequestSource<'p>,
     ) {
         self.discard_undo(
             id,

@@ -2,7 +2,7 @@
 //! searches of those models store no requests, so they open only by running these policies again. Scenarios
 //! that pin such a model need them too. The golden tests and the files of the releases check that.
 //!
-//! Each acts only if the tape's hints or the plan turn it on. To improve one, add a policy beside this module.
+//! Each acts only if the tape's hints or the plan turn it on. To improve one, add a new policy.
 
 mod aimed;
 mod ambush;

@@ -1,8 +1,8 @@
 //! Sequences: faults that each hit the node that reacted to the previous one.
 //!
 //! Many bugs of replicated systems need several changes of leader in a row, each before the last has settled.
-//! A sequence picks one class of [rare activity](crate::GuestOutput::Activity) as its cue. Each step waits for the
-//! cue, and hits that node a few system calls later. The previous step's partition ends at that moment.
+//! A sequence picks one class of [rare activity](crate::GuestOutput::Activity) as its cue. Each step waits
+//! for the cue, and hits that node a few system calls later. The previous step's partition ends then.
 //!
 //! A system that never commits anything has nothing to lose. So most sequences wait for a crashed node, most
 //! runs leave out the scenario's other random outages, and the system rests between sequences.

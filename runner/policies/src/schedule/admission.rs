@@ -50,11 +50,6 @@ impl PolicyContext<'_, '_> {
         self.schedule.random.stream(name)
     }
 
-    /// The nodes that have a role now, such as a leader.
-    pub fn role_holders(&self) -> Vec<usize> {
-        self.schedule.roles.holders()
-    }
-
     pub(super) fn resolve<T>(&mut self, draw: impl FnOnce(&mut FaultResolver<'_>) -> T) -> T {
         let schedule = &mut *self.schedule;
         let aim = ScheduleAim {

@@ -16,7 +16,7 @@ mod generator;
 mod roles;
 mod triggers;
 
-use chaosrun_faults::{Cue, FaultExecutor, FaultRequest, FaultSource, FaultStreams, PlanIndex};
+use chaosrun_faults::{Cue, FaultExecutor, FaultRequest, FaultStreams, PlanIndex, RequestSource};
 use chaosrun_language::plan::Plan;
 use chaosrun_language::scenario::vocab::{FaultKind, NodeKind, ProcessKind};
 use chaosrun_vmm::tape::Tape;
@@ -134,7 +134,7 @@ impl<'p> Schedule<'p> {
 }
 
 /// The schedule alone takes the cues that can arise within a request.
-impl<'p> FaultSource<'p> for Schedule<'p> {
+impl<'p> RequestSource<'p> for Schedule<'p> {
     fn on_cue(&mut self, cue: Cue<'_>, executor: &mut FaultExecutor<'p>) {
         let at = executor.now();
         let cx = &mut self.context(at, executor);

@@ -13,7 +13,7 @@ use super::*;
 /// Triggers of each kind, which wait for each other.
 const FAULTS: &str = r#"
     at "1s" { kill "n1" restart-after="1s" }
-    at "1s" { partition "n2" for="3s" }
+    at "1s" { partition isolate="n2" for="3s" }
     at "2s" { heal }
     every "3s" jitter="1s" { spurious-timer "any" for="100ms" }
     between "5s" "15s" times=3 { process-pause "any" for="1s" }

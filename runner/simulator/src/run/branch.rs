@@ -100,16 +100,6 @@ pub struct BranchOutcome<'a> {
     pub steps: u32,
 }
 
-impl BranchOutcome<'_> {
-    /// Whether `property` was violated, or `None` if a violation may have gone
-    /// [unnoticed](Self::unjudged).
-    #[must_use]
-    pub fn violates(&self, property: &str) -> Option<bool> {
-        let violated = CheckResult::violated(&self.verdicts, property).is_some();
-        (violated || self.unchecked_reason.is_none()).then_some(violated)
-    }
-}
-
 impl<'a> BranchRunner<'a> {
     /// Creates a runner for a world of the plan. The world may be in any state if a snapshot is
     /// restored next.
@@ -344,15 +334,14 @@ impl<'a> BranchRunner<'a> {
             }
             if let Some(sites) = &mut self.sites {
                 let activity = simulation.controller.rare_activity.take();
-                activity
-                    .into_iter()
-                    .flatten()
-                    .for_each(|rare| sites.add_activity(rare));
+                for rare in activity.into_iter().flatten() {
+                    sites.add_activity(rare);
+                }
                 let survey = simulation.controller.survey();
                 for call in simulation.world.take_observed_calls() {
-                    survey
-                        .iter()
-                        .for_each(|survey| sites.add(&call, self.plan, survey));
+                    if let Some(survey) = &survey {
+                        sites.add(&call, self.plan, survey);
+                    }
                 }
                 let threads = servers
                     .iter()

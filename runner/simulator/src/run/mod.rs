@@ -4,8 +4,8 @@
 //!
 //! The run loop advances the world by one window of virtual time and delivers the window's events to
 //! the controller. The controller passes them to the checkers, the monitors, the logs and the
-//! [fault injector](chaosrun_policies::FaultInjector), and returns commands for the world. No result depends on the host's
-//! clock. A [`RunObserver`] may read it and stop the run, and `costs` reads it for advice.
+//! [fault injector](chaosrun_policies::FaultInjector), and returns commands for the world. No result depends
+//! on the host's clock. A [`RunObserver`] may read it and stop the run, and `costs` reads it for advice.
 //!
 //! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
 //! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
@@ -90,8 +90,8 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
     tape
 }
 
-/// A fingerprint of the sources of the VMM, the fault injector and this module. A stored run can be loaded only by a
-/// build with the same fingerprint, because another build might not have reached the same state.
+/// A fingerprint of the sources of the VMM, the fault injector and this module. Only a build with the same
+/// fingerprint loads a stored run, because another build might not have reached the same state.
 #[must_use]
 pub fn build_id() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))

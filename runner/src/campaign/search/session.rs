@@ -82,6 +82,18 @@ impl<'a> SearchSession<'a> {
         self.checkpoint.kept_findings
     }
 
+    /// Takes the resumed search if other policies chose its faults, so that its snapshots are out of reach.
+    fn take_outdated_search(&mut self) -> Option<Search> {
+        let policies = chaosrun_simulator::run::policies_id(&self.sweep.selected.compiled.plan);
+        let earlier = std::mem::replace(&mut self.checkpoint.policies, policies.to_owned());
+        let outdated = self.checkpoint.search.take_if(|_| earlier != policies)?;
+        self.sweep.campaign.note(
+            "this version chooses faults differently, so the search keeps its findings, and continues \
+             from the ready cluster instead of its earlier snapshots",
+        );
+        Some(outdated)
+    }
+
     /// Runs the search, and returns its final state and the reason why it stopped. There is no state if the
     /// cluster never became ready.
     pub fn run(
@@ -96,10 +108,7 @@ impl<'a> SearchSession<'a> {
         let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
         self.persist();
-        let policies = chaosrun_simulator::run::policies_id(plan).to_owned();
-        let has_changed =
-            std::mem::replace(&mut self.checkpoint.policies, policies) != self.checkpoint.policies;
-        let outdated = self.checkpoint.search.take_if(|_| has_changed);
+        let outdated = self.take_outdated_search();
         let nodes = counted(plan.nodes.len() as u64, "node", "nodes");
         let start = || self.start_executor(&mut spec, explore.coverage, &stop);
         let mut executor = match sweep
@@ -125,10 +134,6 @@ impl<'a> SearchSession<'a> {
             .map(|_| IslandCoordinator::open(sweep))
             .transpose()?;
         if let Some(outdated) = outdated {
-            sweep.campaign.note(
-                "this version chooses faults differently, so the search keeps its findings, and continues \
-                 from the ready cluster instead of its earlier snapshots",
-            );
             search.inherit(outdated);
             islands
                 .iter()

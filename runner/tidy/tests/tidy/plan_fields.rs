@@ -17,7 +17,9 @@ const READERS: &[&str] = &[
     "runner/simulator/src",
     "runner/artifact/src",
     "runner/checkers/src",
+    "runner/faults/src",
     "runner/judge/src",
+    "runner/policies/src",
     "runner/outcome/src",
 ];
 
