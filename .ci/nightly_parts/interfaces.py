@@ -25,6 +25,9 @@ KNOWN = {
     r"|code: chaosrun::(list::unreadable|run::explore_unsupported)"
 }
 
+# Codes of errors that 355ac5a7 no longer returned.
+UNUSED_CODES = r"code: chaosrun::(artifact::no_apt|artifact::no_archive|initrd::compress)$"
+
 
 def options(program: Path, command: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
     """The command line of each subcommand and option that `--help` lists."""
@@ -87,6 +90,7 @@ def check_schemas_and_codes() -> None:
             item
             for item in sorted(then - now)
             if DEPRECATED + item.removeprefix(DEPRECATED) not in first_kept
+            and not re.match(UNUSED_CODES, item)
             and not re.match(KNOWN.get(commit, "$^"), item)
         ]
         require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 /// The default is model 1, which is what files without a model number mean.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
-#[non_exhaustive]
 pub enum MachineModel {
     /// The behavior of release 678e370.
     #[default]

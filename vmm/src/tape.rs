@@ -74,32 +74,41 @@ pub fn sdk_stream(owner: &str) -> String {
     format!("{owner}/sdk")
 }
 
-/// Settings that a tape stores for its caller. The VMM never interprets them; they are part of the
-/// tape because they are part of its serialized form, and the `chaosrun` crate defines their meaning.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
+/// The policies that a search has turned on for a run. The VMM stores them, and never interprets them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TapeHints {
-    /// The flag that is serialized as `storms`.
+    /// Faults come in bursts instead of independently.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub storms: bool,
-    /// The flag that is serialized as `ambushes`.
+    /// Crashes with a random time wait for guest activity instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ambushes: bool,
-    /// The number that is serialized as `steps`.
+    /// The steps of the PCT pass that starts when the scheduler's seed takes effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
-    /// The flag that is serialized as `vary`.
+    /// Latencies, CPU speeds and the kinds of faults are drawn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub vary: bool,
-    /// The flag that is serialized as `sequences`.
+    /// Each fault waits for the reaction to the previous one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sequences: bool,
-    /// The flag that is serialized as `calm`.
+    /// Actions run, but no random faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub calm: bool,
-    /// The flag that is serialized as `dense`.
+    /// Each fault follows as soon as the system has recovered from the previous one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dense: bool,
-    /// The flag that is serialized as `bursts`.
+    /// Workloads send their load in bursts around the faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bursts: bool,
-    /// The flag that is serialized as `lag`.
+    /// One server is kept behind the others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag: bool,
-    /// The numbers that are serialized as `probe`.
+    /// A fault at one call: its node, site, phase and attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,
-    /// The number that is serialized as `quiet_after_ns`.
+    /// Moves the start of the quiet period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_after_ns: Option<u64>,
 }
 
@@ -114,29 +123,9 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next eleven fields are the `TapeHints`. They are inline to keep the serialized form flat.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    storms: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    ambushes: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    steps: Option<u32>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    vary: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    sequences: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    calm: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    dense: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    bursts: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    lag: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    probe: Option<[u32; 4]>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    quiet_after_ns: Option<u64>,
+    /// These affect no stream.
+    #[serde(flatten)]
+    pub hints: TapeHints,
     /// Ranges of decisions that use another seed. Later entries take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<TapeRedraw>,
@@ -214,38 +203,6 @@ impl Tape {
     /// Gives the streams of `topic` their own seed.
     pub fn reseed(&mut self, topic: StreamTopic, seed: u64) {
         self.topic_seeds.insert(topic, seed);
-    }
-
-    /// The caller's settings that are stored with this tape.
-    pub fn hints(&self) -> TapeHints {
-        TapeHints {
-            storms: self.storms,
-            ambushes: self.ambushes,
-            steps: self.steps,
-            vary: self.vary,
-            sequences: self.sequences,
-            calm: self.calm,
-            dense: self.dense,
-            bursts: self.bursts,
-            lag: self.lag,
-            probe: self.probe,
-            quiet_after_ns: self.quiet_after_ns,
-        }
-    }
-
-    /// Replaces the caller's settings. No stream is affected.
-    pub fn set_hints(&mut self, hints: TapeHints) {
-        self.storms = hints.storms;
-        self.ambushes = hints.ambushes;
-        self.steps = hints.steps;
-        self.vary = hints.vary;
-        self.sequences = hints.sequences;
-        self.probe = hints.probe;
-        self.calm = hints.calm;
-        self.quiet_after_ns = hints.quiet_after_ns;
-        self.dense = hints.dense;
-        self.bursts = hints.bursts;
-        self.lag = hints.lag;
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -475,23 +432,11 @@ mod tests {
     #[test]
     fn hints_affect_no_stream_and_survive_reseeding() {
         let mut tape = Tape::new(1);
-        let hints = TapeHints {
-            vary: true,
-            sequences: true,
-            calm: true,
-            dense: true,
-            bursts: false,
-            lag: false,
-            quiet_after_ns: None,
-            probe: Some([1, 2, 3, 4]),
-            storms: true,
-            ambushes: false,
-            steps: Some(7),
-        };
-        tape.set_hints(hints);
+        (tape.hints.dense, tape.hints.steps) = (true, Some(7));
+        let hints = tape.hints;
         assert_eq!(first(&tape, "a", 4), first(&Tape::new(1), "a", 4));
         tape.reseed(StreamTopic::Schedule, 2);
-        assert_eq!(tape.hints(), hints);
+        assert_eq!(tape.hints, hints);
     }
 
     #[test]

@@ -260,7 +260,6 @@ fn block_entries(block: &[u8]) -> impl Iterator<Item = (&[u8], u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::initrd::Compression;
 
     #[test]
     #[ignore = "merge: takes seconds"]
@@ -299,6 +298,6 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         write(&tree, file.path()).unwrap();
         let read = read(file.path(), |_| true).unwrap();
-        assert!(read.build(Compression::None).unwrap() == tree.build(Compression::None).unwrap());
+        assert!(read.build() == tree.build());
     }
 }

@@ -107,18 +107,6 @@ pub enum ArtifactError {
         /// The missing program.
         program: String,
     },
-    /// No longer returned: without apt, the archive is read directly.
-    #[error("`{package}` comes from Debian's package archive, and this machine has no `{program}`")]
-    #[diagnostic(
-        code(chaosrun::artifact::no_apt),
-        help("use a Debian machine or container, or give the path of a kernel instead of a name")
-    )]
-    NoApt {
-        /// The requested package.
-        package: String,
-        /// The program that is missing.
-        program: String,
-    },
     /// The package archive has no package of this name.
     #[error("the package archive does not have `{package}`")]
     #[diagnostic(
@@ -164,16 +152,6 @@ pub enum ArtifactError {
         /// The requested suite.
         suite: String,
         /// The warnings from fetching the package lists.
-        output: String,
-    },
-    /// No longer returned: without such a source, the archive is read directly.
-    #[error("none of this machine's package sources is Debian's or Ubuntu's\n{output}")]
-    #[diagnostic(
-        code(chaosrun::artifact::no_archive),
-        help("add one to /etc/apt/sources.list*, or give the path of a kernel instead of a name")
-    )]
-    NoArchive {
-        /// apt's warnings.
         output: String,
     },
     /// The package archive cannot satisfy a dependency.

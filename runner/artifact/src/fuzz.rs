@@ -7,7 +7,7 @@ use pgp::composed::CleartextSignedMessage;
 
 use crate::archive::{PackageIndex, deb, mirror, resolve};
 use crate::container::{flatten, layers, settings};
-use crate::initrd::{Compression, Initrd};
+use crate::initrd::Initrd;
 use crate::packages::alternatives::parse_alternatives;
 use crate::{erofs, squashfs};
 
@@ -26,7 +26,7 @@ pub fn apply_layers(all: &[Vec<u8>]) -> Result<Vec<String>, Box<dyn Error>> {
                 .map(|(path, _)| path.escape_ascii().to_string()),
         )
     };
-    root.build(Compression::None)?;
+    root.build();
     let file = tempfile::NamedTempFile::new()?;
     erofs::write(&root, file.path())?;
     let written = erofs::read(file.path(), |_| true).expect("a written image is readable");

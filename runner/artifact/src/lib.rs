@@ -19,7 +19,7 @@
 //!
 //! ```
 //! use chaosrun_artifact::guest::INIT;
-//! use chaosrun_artifact::initrd::{Compression, Initrd};
+//! use chaosrun_artifact::initrd::Initrd;
 //!
 //! let mut first = Initrd::new();
 //! first.file("init", 0o755, INIT)?;
@@ -29,7 +29,7 @@
 //! second.file("etc/motd", 0o644, "hello\n")?;
 //! second.file("init", 0o755, INIT)?;
 //!
-//! assert!(first.build(Compression::None)? == second.build(Compression::None)?);
+//! assert!(first.build() == second.build());
 //! # Ok::<(), chaosrun_artifact::initrd::InitrdError>(())
 //! ```
 //!
@@ -87,6 +87,6 @@ pub use generated::OUTPUT_MANIFEST;
 pub use generated::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL, is_generated_dir};
 pub use host_files::HostFiles;
 pub use kernel::{KernelArtifact, ListedArtifact, kernel_recipe};
-pub use process::kill_all as end_programs;
+pub use process::end_programs;
 pub use progress::ArtifactProgress;
 pub use store::ArtifactStore;

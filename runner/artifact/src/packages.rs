@@ -350,6 +350,8 @@ fn remove(path: &Path) -> Result<(), ArtifactError> {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::*;
 
     fn stanza(package: &str, depends: &str, priority: &str) -> Stanza {
@@ -422,11 +424,7 @@ mod tests {
     #[test]
     fn both_layouts_become_the_merged_one() {
         let root = tempfile::tempdir().unwrap();
-        let put = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
+        let put = |path: &str, text: &str| write_file(root.path().join(path), text);
         put("lib/x86_64-linux-gnu/a", "old");
         put("usr/lib/x86_64-linux-gnu/b", "new");
         put("usr/bin/tool", "t");

@@ -60,7 +60,7 @@ impl Drop for ProcessGroup {
 /// # Errors
 /// The program cannot be started.
 pub(super) fn start(command: &mut Command) -> io::Result<(Child, ProcessGroup)> {
-    // Hold the lock while spawning, so that `kill_all` cannot miss this child.
+    // Hold the lock while spawning, so that `end_programs` cannot miss this child.
     let mut running = running();
     tracing::debug!(program = ?command.get_program(), "starting host program");
     let child = command.process_group(0).spawn()?;
@@ -71,7 +71,7 @@ pub(super) fn start(command: &mut Command) -> io::Result<(Child, ProcessGroup)> 
 
 /// Sends SIGTERM to all running build tools and their descendants, and blocks further ones from
 /// starting. Call it only when the process is about to exit.
-pub fn kill_all() {
+pub fn end_programs() {
     let running = running();
     for group in running.iter() {
         let mut kill = Command::new("sh");

@@ -57,7 +57,7 @@ impl LoopbackCluster {
                     files.push(("workload.json", config.into()));
                     files.push((
                         "workload",
-                        workload::program(&store, spec.client, plan.model)?,
+                        workload::obtain(&store, workload::ClientBuild::of(spec), plan.model)?,
                     ));
                 }
                 _ => return Err("only packages and workloads can run on loopback".into()),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use chaosrun_artifact::node_image::node_images;
 use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_language::plan::CompiledPlan;
-use chaosrun_simulator::executor::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
-use chaosrun_simulator::run::{RunEndReason, RunOutcome, RunProgress};
+use chaosrun_simulator::executor::{BatchObserver, RunRange, RunTask, run_batch};
+use chaosrun_simulator::run::RunEndReason;
 use chaosrun_testkit::raft;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
@@ -28,17 +28,7 @@ scenario "fifty" schema=1 {
 
 struct SilentObserver;
 
-impl BatchObserver for SilentObserver {
-    fn begin(&self, _: usize) {}
-
-    fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
-        None
-    }
-
-    fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
-        true
-    }
-}
+impl BatchObserver for SilentObserver {}
 
 /// Prints the medians for a large and a small cluster.
 pub fn report() {

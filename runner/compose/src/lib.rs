@@ -160,17 +160,8 @@ pub struct ComposeTranslation {
     pub problems: Vec<ComposeProblem>,
 }
 
-/// Translates a Compose project.
-pub fn translate(options: &ComposeOptions, host: &mut dyn ComposeHost) -> ComposeTranslation {
-    let scope = ComposeScope {
-        model: u32::MAX,
-        commands: Vec::new(),
-    };
-    translate_in(options, &scope, host)
-}
-
-/// Like [`translate`], for a project that is part of a scenario.
-pub fn translate_in(
+/// Translates a Compose project that is part of a scenario.
+pub fn translate(
     options: &ComposeOptions,
     scope: &ComposeScope,
     host: &mut dyn ComposeHost,

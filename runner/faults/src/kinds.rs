@@ -16,8 +16,7 @@ mod process;
 use chaosrun_chance::Chance;
 use chaosrun_vmm::tape::Stream;
 
-use crate::resolver::FaultResolver;
-use crate::resolver::PreparedFault;
+use crate::resolver::{FaultResolver, PreparedFault};
 use chaosrun_language::plan::fault::{FaultEffect, FaultSizes, FaultTarget};
 use chaosrun_language::plan::model::DurationRange;
 use chaosrun_language::scenario::vocab::FaultKind;

@@ -1,9 +1,5 @@
-//! The search settings that travel with a tape (a run's source of random decisions): bursts of
-//! faults (*storms*), crashes triggered by guest activity (*ambushes*), and the passes of
-//! probabilistic concurrency testing (PCT).
-//!
-//! The VMM carries these settings as opaque [`TapeHints`](chaosrun_vmm::tape::TapeHints). This module
-//! defines what they mean to the fault injector, the run loop and the search.
+//! The [`TapeHints`](chaosrun_vmm::tape::TapeHints) that belong to one seed of a tape: probes, and the passes
+//! of probabilistic concurrency testing (PCT).
 
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::trace::CallPhase;
@@ -37,25 +33,9 @@ pub const fn phase_number(phase: CallPhase) -> u32 {
 
 /// Access to the search policy of a [`Tape`].
 pub trait TapePolicy {
-    /// Whether the fault injector draws faults in storms (correlated bursts) instead of independently.
-    fn storms_enabled(&self) -> bool;
-
-    /// Turns storms on or off.
-    fn enable_storms(&mut self, enabled: bool);
-
-    /// Whether crashes with a random time instead wait for guest activity to trigger them.
-    fn ambushes_enabled(&self) -> bool;
-
-    /// Turns ambushes on or off.
-    fn enable_ambushes(&mut self, enabled: bool);
-
     /// The vCPU scheduler's seed, and the steps of the PCT pass that starts when that seed takes effect.
     /// The run loop starts a new pass whenever this pair changes.
     fn schedule(&self) -> (u64, Option<u32>);
-
-    /// Makes the current scheduler seed start with a PCT pass over `steps` steps; see
-    /// [`Machine::set_pct_pass`](chaosrun_vmm::machine::Machine::set_pct_pass).
-    fn set_pct_steps(&mut self, steps: u32);
 
     /// The probe that is armed when the fault seed takes effect.
     fn probe(&self) -> Option<SiteProbe>;
@@ -68,38 +48,12 @@ pub trait TapePolicy {
 }
 
 impl TapePolicy for Tape {
-    fn storms_enabled(&self) -> bool {
-        self.hints().storms
-    }
-
-    fn enable_storms(&mut self, enabled: bool) {
-        let mut hints = self.hints();
-        hints.storms = enabled;
-        self.set_hints(hints);
-    }
-
-    fn ambushes_enabled(&self) -> bool {
-        self.hints().ambushes
-    }
-
-    fn enable_ambushes(&mut self, enabled: bool) {
-        let mut hints = self.hints();
-        hints.ambushes = enabled;
-        self.set_hints(hints);
-    }
-
     fn schedule(&self) -> (u64, Option<u32>) {
-        (self.seed_of(StreamTopic::Schedule), self.hints().steps)
-    }
-
-    fn set_pct_steps(&mut self, steps: u32) {
-        let mut hints = self.hints();
-        hints.steps = Some(steps);
-        self.set_hints(hints);
+        (self.seed_of(StreamTopic::Schedule), self.hints.steps)
     }
 
     fn probe(&self) -> Option<SiteProbe> {
-        let [node, site, phase, attempt] = self.hints().probe?;
+        let [node, site, phase, attempt] = self.hints.probe?;
         let is_edge = phase == EDGE_PHASE;
         let phase = match phase {
             0 => CallPhase::Before,
@@ -116,23 +70,16 @@ impl TapePolicy for Tape {
     }
 
     fn set_probe(&mut self, probe: SiteProbe) {
-        let mut hints = self.hints();
-        hints.probe = Some([
-            probe.node as u32,
-            probe.site,
-            if probe.is_edge {
-                EDGE_PHASE
-            } else {
-                phase_number(probe.phase)
-            },
-            probe.attempt,
-        ]);
-        self.set_hints(hints);
+        let phase = match probe.is_edge {
+            true => EDGE_PHASE,
+            false => phase_number(probe.phase),
+        };
+        self.hints.probe = Some([probe.node as u32, probe.site, phase, probe.attempt]);
     }
 
     fn reseed_topic(&mut self, topic: StreamTopic, seed: u64) {
         self.reseed(topic, seed);
-        let mut hints = self.hints();
+        let hints = &mut self.hints;
         match topic {
             StreamTopic::Schedule => hints.steps = None,
             StreamTopic::Faults => {
@@ -141,7 +88,6 @@ impl TapePolicy for Tape {
             }
             StreamTopic::Inputs => {}
         }
-        self.set_hints(hints);
     }
 }
 
@@ -152,7 +98,7 @@ mod tests {
     #[test]
     fn only_a_new_scheduler_seed_cancels_the_pct_pass() {
         let mut tape = Tape::new(1);
-        tape.set_pct_steps(9);
+        tape.hints.steps = Some(9);
         tape.reseed_topic(StreamTopic::Faults, 2);
         assert_eq!(tape.schedule(), (1, Some(9)));
         tape.reseed_topic(StreamTopic::Schedule, 3);
@@ -164,9 +110,9 @@ mod tests {
         let mut tape = Tape::new(1);
         tape.set_boot_seed(4);
         tape.reseed_topic(StreamTopic::Schedule, 3);
-        tape.set_pct_steps(9);
-        tape.enable_storms(true);
-        tape.enable_ambushes(true);
+        tape.hints.steps = Some(9);
+        tape.hints.storms = true;
+        tape.hints.ambushes = true;
         let json = concat!(
             r#"{"seed":1,"overrides":{},"sown":{"schedule":3},"first":4,"#,
             r#""storms":true,"ambushes":true,"steps":9}"#

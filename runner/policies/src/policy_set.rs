@@ -55,7 +55,7 @@ impl<'p> PolicySet<'p> {
     pub fn switch_tape(&mut self, now: u64, tape: &Tape, executor: &mut FaultExecutor<'p>) {
         let previous = &self.schedule.random.tape.clone();
         let choices = |tape: &Tape| {
-            let hints = tape.hints();
+            let hints = tape.hints;
             let flags = [
                 hints.storms,
                 hints.ambushes,

@@ -15,25 +15,21 @@ mod trial_policy;
 mod variation;
 
 use chaosrun_chance::Chance;
-use chaosrun_vmm::tape::Stream;
-use chaosrun_vmm::world::LinkFaultKind;
+use chaosrun_vmm::tape::{Stream, Tape};
+use chaosrun_vmm::world::{LinkFaultKind, WorldCommand};
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use chaosrun_checkers::property::observation::InitObservation;
 use chaosrun_faults::{FaultAction, FaultTransition};
-use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::{FaultEffect, FaultSpec};
-use chaosrun_language::plan::{NameOnlyResolver, compile};
-use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::plan::{Plan, sample_plan};
+use chaosrun_language::scenario::example_value;
 use chaosrun_language::scenario::vocab::{FaultKind, NetworkKind, NodeKind};
-use chaosrun_language::scenario::{example_value, load_text};
 use chaosrun_outcome::outcome::event::InjectedFault as FaultEvent;
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_simulator::fault_text::fault_to_kdl;
-use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::WorldCommand;
 
 const MS: u64 = 1_000_000;
 const S: u64 = 1000 * MS;
@@ -120,26 +116,7 @@ fn plan_with(disk: &str, faults: &str) -> Plan {
          node \"n\" replicas=5 {spare} {{ guest \"app\"; network \"lan\"; disk \"data\" {disk} }}\n \
          faults {{ {faults} }}\n run duration=\"30s\"\n}}\n"
     );
-    let mut loaded = load_text(
-        &text,
-        ScenarioSyntax::Kdl,
-        "d.kdl",
-        std::path::Path::new(""),
-    );
-    let scenario = loaded
-        .scenarios
-        .first()
-        .expect("the text has a scenario")
-        .clone();
-    let plan = compile(
-        &scenario,
-        &loaded.sources,
-        &NameOnlyResolver,
-        &mut loaded.diags,
-    )
-    .plan;
-    assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
-    plan
+    sample_plan(&text)
 }
 
 /// Runs an injector to the end and returns its actions with their times. Nodes boot instantly.

@@ -13,8 +13,7 @@ use chaosrun_vmm::world::{World, WorldCommand, WorldError, WorldEventKind};
 use serde::Deserialize;
 
 use crate::property::decode::decode;
-use crate::property::observation::ProcessExitStatus;
-use crate::property::observation::{InitObservation, ObservationKind};
+use crate::property::observation::{InitObservation, ObservationKind, ProcessExitStatus};
 
 /// How long to wait for remaining output after a program has ended, in virtual time.
 const OUTPUT_GRACE_NS: u64 = 50_000_000;

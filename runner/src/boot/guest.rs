@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufWriter, Read};
 use std::path::{Path, PathBuf};
 
-use chaosrun_artifact::initrd::{Compression, Initrd, InitrdError};
+use chaosrun_artifact::initrd::{Initrd, InitrdError};
 use chaosrun_artifact::{ArtifactError, KernelArtifact};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::kernel::KernelName;
@@ -304,7 +304,7 @@ fn from_directory(path: &Path) -> Result<Vec<u8>, InitrdError> {
     let mut initrd = Initrd::new();
     initrd.console()?;
     initrd.tree(path)?;
-    initrd.build(Compression::None)
+    Ok(initrd.build())
 }
 
 /// Starts a determinism log in a new file.

@@ -37,7 +37,6 @@ fn confine(campaign: &Campaign, spec: &MachineSpec) -> Result<(), CampaignError>
 
 /// The files that [`boot`] writes. Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct BootOutputs {
     /// The path for a determinism log.
     pub dlog: Option<PathBuf>,
@@ -49,7 +48,6 @@ pub struct BootOutputs {
 
 /// The result of [`boot`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct BootResult {
     /// How the run ended.
     pub summary: MachineSummary,

@@ -19,7 +19,6 @@ const STEP_NS: u64 = 10_000_000;
 
 /// When a run ends, and how often its state is hashed. Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct MachineLimits {
     /// End the run when the console prints this text.
     pub until: Option<String>,
@@ -31,7 +30,6 @@ pub struct MachineLimits {
 
 /// Why a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MachineEnd {
     /// The console printed the expected text.
     Found,
@@ -61,7 +59,6 @@ impl fmt::Display for MachineEnd {
 
 /// The result of running a machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MachineSummary {
     /// Why the run ended.
     pub end: MachineEnd,

@@ -14,8 +14,7 @@ use chaosrun_outcome::outcome::model::{PropertyResult, RunReport, Verdict};
 
 use super::exercise::undecided;
 use super::sweep::{Sweep, mark_interrupted};
-use super::variations::TestedBuild;
-use super::variations::account_in;
+use super::variations::{TestedBuild, account_in};
 pub(super) use store::with_store_canary;
 
 /// Which canaries follow a pass.

@@ -160,9 +160,7 @@ pub(super) fn fault_schedule(
 
 #[cfg(test)]
 mod tests {
-    use chaosrun_language::plan::{NameOnlyResolver, compile};
-    use chaosrun_language::scenario::load_text;
-    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_language::plan::sample_plan;
     use chaosrun_outcome::outcome::event::FaultRecord;
 
     use super::*;
@@ -207,11 +205,7 @@ mod tests {
                 run duration="10s"
             }}"#
         );
-        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-        let (scenario, diags) = (&loaded.scenarios[0], &mut loaded.diags);
-        let plan = compile(scenario, &loaded.sources, &NameOnlyResolver, diags).plan;
-        assert!(!diags.has_errors(), "{diags:?}");
-        plan.faults
+        sample_plan(&text).faults
     }
 
     /// The descriptions of the steps of a run with one pause from each of the sources.

@@ -144,6 +144,8 @@ fn walk(dir: &Path, no_build: bool) -> Result<BTreeSet<PathBuf>, ScenarioFilesEr
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::*;
 
     #[test]
@@ -171,11 +173,7 @@ mod tests {
     #[test]
     fn files_of_other_tools_are_skipped() {
         let dir = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| {
-            let path = dir.path().join(name);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, text).unwrap();
-        };
+        let write = |name: &str, text: &str| write_file(dir.path().join(name), text);
         write("Cargo.toml", "[package]\nname = 'a'");
         write("a.toml", "schema = 1");
         write("search/.gitignore", "# made by a tool\n*\n");

@@ -52,7 +52,7 @@ pub fn new_search(
 ) -> Search {
     let islands = (explore.islands.count > 1).then(|| IslandProgress::new(explore.islands, None));
     let portfolio = Portfolio::new(plan, explore, &[1], false);
-    Search::with_portfolio(
+    Search::new(
         settings,
         portfolio,
         islands,
@@ -112,7 +112,7 @@ pub fn serve_job(
         ..host
     };
     let branches = || -> FuzzResult<_> {
-        Ok(BranchExecutor::new(spec, 1, u64::MAX, stop)?.or(Err("never ready"))?)
+        Ok(BranchExecutor::new(spec, None, 1, u64::MAX, stop)?.or(Err("never ready"))?)
     };
     let bytes = packed(request)?;
     Ok(match setup.kind {

@@ -173,8 +173,6 @@ impl Campaign {
 }
 
 impl BatchObserver for SilentObserver<'_> {
-    fn begin(&self, _: usize) {}
-
     fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
         self.0
             .load(Ordering::Relaxed)

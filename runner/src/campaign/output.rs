@@ -17,7 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chaosrun_artifact::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL};
-use chaosrun_judge::report::html::{LoadedSources, write_with_sources};
+use chaosrun_judge::report::html::{self, LoadedSources};
 use chaosrun_judge::report::write::{ReportTargets, ReportWriteError, replace_file, write_all};
 use chaosrun_language::plan::Plan;
 use chaosrun_outcome::outcome::model::{ReportDocument, RunReport};
@@ -247,9 +247,7 @@ impl OutputDir {
         write_all(&document, &targets)?;
         page.map_or(Ok(()), |page| {
             writing(&page, || {
-                replace_file(&page, |out| {
-                    write_with_sources(&document, &self.dir, sources, out)
-                })
+                replace_file(&page, |out| html::write(&document, &self.dir, sources, out))
             })
         })
     }

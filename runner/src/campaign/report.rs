@@ -25,8 +25,7 @@ use chaosrun_simulator::run::logs::notes::{
 use chaosrun_simulator::run::monitor::evidence::flood_errors;
 use chaosrun_simulator::run::outcome::network_summaries;
 use chaosrun_simulator::run::{RunEndReason, RunOutcome};
-use chaosrun_vmm::engine::EngineError;
-use chaosrun_vmm::engine::HOST_COUNTER_CAVEAT;
+use chaosrun_vmm::engine::{EngineError, HOST_COUNTER_CAVEAT};
 
 use super::fault_steps::{fault_schedule, first_errors};
 use super::host::KVM_DIVERGENCE;

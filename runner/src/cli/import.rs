@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chaosrun_language::scenario::block::{FieldValue, ScenarioBlock};
 use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap};
 use chaosrun_language::scenario::vocab::ValueType;
-use chaosrun_language::scenario::{self, load, load_confined};
+use chaosrun_language::scenario::{self, load_with_model, vocab::NEWEST_MODEL};
 
 use super::diagnostics::MessageArgs;
 use super::files::BuildArgs;
@@ -28,10 +28,7 @@ pub(super) struct ImportArgs {
 
 impl ImportArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let loaded = match self.build.no_build {
-            true => load_confined(&self.file, false),
-            false => load(&self.file),
-        };
+        let loaded = load_with_model(&self.file, false, self.build.no_build, NEWEST_MODEL);
         let root = loaded.root.filter(|_| !loaded.diags.has_errors());
         let checked =
             CheckedFile::unplanned(&self.file, loaded.sources, loaded.diags.into_sorted());

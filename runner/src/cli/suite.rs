@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chaosrun_artifact::DEFAULT_OUTPUT_DIR;
-use chaosrun_language::scenario::load_found;
+use chaosrun_language::scenario::{load_with_model, vocab::NEWEST_MODEL};
 use chaosrun_simulator::kdl_writer::NodeBuilder;
 use clap::ValueEnum;
 use miette::Diagnostic;
@@ -74,7 +74,7 @@ impl SuiteArgs {
         };
         let file = file.or_exit(Exit::Usage)?;
         // Its errors are reported when it is included.
-        let root = load_found(file).root;
+        let root = load_with_model(file, true, false, NEWEST_MODEL).root;
         let name = root
             .as_ref()
             .and_then(|root| root.text("name"))

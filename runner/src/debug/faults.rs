@@ -176,21 +176,7 @@ mod tests {
             faults { at "1s" { kill "n1" }; quiet "2s" }
             run duration="10s"
         }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new(""));
-        let scenario = loaded
-            .scenarios
-            .first()
-            .expect("the text has a scenario")
-            .clone();
-        let plan = compile(
-            &scenario,
-            &loaded.sources,
-            &NameOnlyResolver,
-            &mut loaded.diags,
-        )
-        .plan;
-        assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
-        plan
+        chaosrun_language::plan::sample_plan(text)
     }
 
     #[test]

@@ -106,7 +106,7 @@ impl<'a> DebugSession<'a> {
         watch: &mut dyn RunObserver,
     ) -> Result<Self, RunError> {
         let plan = setup.plan;
-        let (timeline, outcome) = ReplayTimeline::from_cache(setup, start, watch)?;
+        let (timeline, outcome) = ReplayTimeline::new(setup, start, watch)?;
         let mut session = Self {
             plan,
             outcome,

@@ -18,7 +18,6 @@ use crate::recording::Recording;
 /// Times are nanoseconds of virtual time since power-on, and must not precede the time at which all
 /// nodes were ready.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RunChanges {
     /// The faults to omit, numbered from 1 in the order of [`RecordedFault::all`].
     pub without_faults: Vec<usize>,
@@ -32,7 +31,6 @@ pub struct RunChanges {
 
 /// The random choices that a new seed replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum ReseedScope {
     /// Faults, inputs and scheduling.
     All,
@@ -140,7 +138,6 @@ impl RunChanges {
 
 /// A property whose verdict differs between two runs. `None` means that a run did not check it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-#[non_exhaustive]
 pub struct VerdictChange<'a> {
     /// The property's name.
     pub property: &'a str,

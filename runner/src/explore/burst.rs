@@ -18,7 +18,6 @@ use chaosrun_simulator::run::BUILT_IN_EVENTS;
 use chaosrun_vmm::tape::Tape;
 
 use super::minimize::{BATCH_SIZE, BatchOutcome, CandidateTester, Minimized};
-use super::minimize_stats::MinimizePass;
 use super::reproducer::{Reproducer, ReproducerTrigger, ScheduledFault};
 
 /// The maximum number of crashes in a burst.
@@ -159,13 +158,13 @@ impl CrashBurst {
         let candidates: Vec<Reproducer> = self.candidates(template).take(MAX_CANDIDATES).collect();
         for batch in candidates.chunks(BATCH_SIZE) {
             match reproduces(batch)? {
-                BatchOutcome::None => minimized.tried.add(MinimizePass::Burst, batch.len()),
+                BatchOutcome::None => minimized.tried.runs += batch.len(),
                 BatchOutcome::Unknown => {
                     minimized.tried.out_of_budget = true;
                     break;
                 }
                 BatchOutcome::Reproduces(found) => {
-                    minimized.tried.add(MinimizePass::Burst, found + 1);
+                    minimized.tried.runs += found + 1;
                     minimized.difference = batch[found].clone();
                     minimized.complete = false;
                     break;
@@ -247,9 +246,7 @@ impl CrashBurst {
 mod tests {
     use chaosrun_language::plan::fault::{FaultTrigger, TriggerSignal};
     use chaosrun_language::plan::model::ConsolePattern;
-    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-    use chaosrun_language::scenario::load_text;
-    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_language::plan::sample_plan;
     use chaosrun_outcome::outcome::event::InjectedFault;
 
     use super::*;
@@ -379,8 +376,7 @@ mod tests {
             }}"#,
             scheduled.to_kdl()
         );
-        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let plan = sample_plan(&text);
         match &plan.faults.schedule[0].trigger {
             FaultTrigger::After {
                 signal:

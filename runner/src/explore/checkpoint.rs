@@ -189,6 +189,8 @@ pub(super) mod tests {
             explore: default_explore(),
             search: Some(Search::new(
                 settings,
+                Default::default(),
+                None,
                 Tape::new(1),
                 10,
                 &ObservedState::default(),

@@ -10,7 +10,7 @@ use chaosrun_simulator::executor::{
     SegmentTape, SnapshotId, StopCheck, TaskError,
 };
 
-use super::search::{BranchDetails, PlannedBranch, Search};
+use super::search::{PlannedBranch, Search};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 
 /// A callback before the first round of a search, after each one, and after each new kind of failure. It
@@ -89,16 +89,7 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
     // The root has no hash before its first branch, nor has a node that another build added.
     search.tree.set_state_hash(from, result.start_hash);
     snapshots.cached.extend(search.tree.path(from));
-    let details = BranchDetails {
-        sites: &result.sites,
-        peaks: &result.peaks,
-        causes: &result.causes,
-        faultless_edges: &result.faultless_edges,
-        outside_routes: &result.outside_routes,
-        missed_start_crash: result.missed_start_crash,
-        most_threads: result.most_threads,
-    };
-    let node = search.admit_with(&result.summary, details);
+    let node = search.admit(result);
     snapshots.add_new_nodes(&search.tree);
     match node {
         Some(node) => {
@@ -120,7 +111,7 @@ fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
     request.root_hash = tree.state_hash(ROOT);
     request.cache_end = true;
     // A dense timeline chooses its own sites, and would be long to replay for a probe.
-    request.list_sites = search.observes_calls() && !branch.tape.hints().dense;
+    request.list_sites = search.observes_calls() && !branch.tape.hints.dense;
     request.start_ns = Some(tree.get(branch.from).at_ns);
     request.survives_failures = branch.survives_failures;
     request.observed_edges.clone_from(&branch.observed_edges);

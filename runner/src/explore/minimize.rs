@@ -18,7 +18,6 @@ use chaosrun_outcome::outcome::time::counted;
 use chaosrun_policies::released::ENVIRONMENT;
 use chaosrun_vmm::tape::{Stream, Tape};
 
-use super::minimize_stats::{MinimizePass, MinimizeStats};
 use super::reproducer::{Reproducer, ScheduledFault, has_source};
 use super::shrink::{plainer_triggers, shrink, with_roles};
 
@@ -51,6 +50,16 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// The exclusive upper bound of generated seeds, which keeps them readable in scenarios.
 const SEED_LIMIT: u64 = 1_000;
 
+/// The runs of a minimization, and what kept it from finishing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MinimizeStats {
+    pub runs: usize,
+    /// Whether the budget ended one of the passes.
+    pub out_of_budget: bool,
+    /// Whether a run without one of the remaining faults gave no verdict.
+    pub inconclusive: bool,
+}
+
 /// The result of minimization.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Minimized {
@@ -58,7 +67,7 @@ pub struct Minimized {
     pub difference: Reproducer,
     /// The number of faults before minimization.
     pub faults_before: usize,
-    /// The number of runs of each pass.
+    /// The runs that it took.
     pub tried: MinimizeStats,
     /// Whether removing each remaining fault was tried and stopped the failure. False if the budget
     /// ran out or a run was inconclusive.
@@ -108,7 +117,7 @@ impl Minimized {
                 );
             }
             // The run without the fault may have been the one that precedes a search.
-            _ if self.complete && left == 1 && self.tried.total() == 0 => {
+            _ if self.complete && left == 1 && self.tried.runs == 0 => {
                 return format!("needs 1 of {all}: the tests have passed without faults");
             }
             tried if self.complete => {
@@ -146,11 +155,11 @@ impl Minimized {
                 let (first, in_doubt) = reproduces(candidates)?;
                 match first {
                     BatchOutcome::Reproduces(found) => {
-                        self.tried.add(MinimizePass::Confirm, found + 1);
+                        self.tried.runs += found + 1;
                         self.difference = candidates[found].clone();
                         continue 'smaller;
                     }
-                    BatchOutcome::None => self.tried.add(MinimizePass::Confirm, candidates.len()),
+                    BatchOutcome::None => self.tried.runs += candidates.len(),
                     BatchOutcome::Unknown => {
                         self.tried.out_of_budget = true;
                         return Ok(());
@@ -196,7 +205,7 @@ pub fn minimize<E>(
     let faults_before = from.faults.as_ref().map_or(0, Vec::len);
     let mut minimizer = Minimizer::new(&from, may_move, reproduces);
     if minimizer
-        .first_failing(MinimizePass::Original, std::slice::from_ref(&from))?
+        .first_failing(std::slice::from_ref(&from))?
         .is_none()
     {
         return Ok(None);
@@ -220,19 +229,19 @@ pub fn minimize<E>(
     let mut best = minimizer.remove_faults(sample.unwrap_or(from))?;
     let complete = !minimizer.stats.out_of_budget;
     best = minimizer.remove_forks(best)?;
-    while let Some(simpler) = minimizer.first_failing(MinimizePass::Shrink, &shrink(&best))? {
+    while let Some(simpler) = minimizer.first_failing(&shrink(&best))? {
         best = simpler;
     }
     best = minimizer.round_times(best)?;
     for index in 0..best.faults.as_ref().map_or(0, Vec::len) {
         best = minimizer
-            .first_failing(MinimizePass::Shrink, &plainer_triggers(&best, index))?
+            .first_failing(&plainer_triggers(&best, index))?
             .unwrap_or(best);
     }
     let each = (0..best.faults.as_ref().map_or(0, Vec::len)).map(Some);
     for only in [None].into_iter().chain(each) {
         best = minimizer
-            .first_failing(MinimizePass::Shrink, &with_roles(&best, only))?
+            .first_failing(&with_roles(&best, only))?
             .unwrap_or(best);
     }
     Ok(Some(Minimized {
@@ -267,19 +276,15 @@ impl<'a, E> Minimizer<'a, E> {
         }
     }
 
-    /// Returns the first candidate that reproduces the failure, and counts the runs for `pass`.
-    fn first_failing(
-        &mut self,
-        pass: MinimizePass,
-        all: &[Reproducer],
-    ) -> Result<Option<Reproducer>, E> {
+    /// Returns the first candidate that reproduces the failure.
+    fn first_failing(&mut self, all: &[Reproducer]) -> Result<Option<Reproducer>, E> {
         for batch in all.chunks(BATCH_SIZE) {
             match (self.test)(batch)? {
                 BatchOutcome::Reproduces(found) => {
-                    self.stats.add(pass, found + 1);
+                    self.stats.runs += found + 1;
                     return Ok(Some(batch[found].clone()));
                 }
-                BatchOutcome::None => self.stats.add(pass, batch.len()),
+                BatchOutcome::None => self.stats.runs += batch.len(),
                 BatchOutcome::Unknown => {
                     self.stats.out_of_budget = true;
                     break;
@@ -311,9 +316,7 @@ impl<'a, E> Minimizer<'a, E> {
                 batch.extend(Vec::from_iter(
                     (1..=KIND_RESEEDS).map(|seed| reseeded(batch[0].clone(), 0, seed)),
                 ));
-                best = self
-                    .first_failing(MinimizePass::Remove, &batch)?
-                    .unwrap_or(best);
+                best = self.first_failing(&batch)?.unwrap_or(best);
             }
         }
         Ok(best)
@@ -327,10 +330,7 @@ impl<'a, E> Minimizer<'a, E> {
         } else {
             None
         };
-        self.first_failing(
-            MinimizePass::Sample,
-            &with_faults(from, suffix.iter().map(|last| last.to_vec())),
-        )
+        self.first_failing(&with_faults(from, suffix.iter().map(|last| last.to_vec())))
     }
 
     /// Tries small samples of the last faults with varied timing, and returns the first that
@@ -355,7 +355,7 @@ impl<'a, E> Minimizer<'a, E> {
                 self.retime(from, [environment.clone(), chosen].concat(), true)
             };
             let batch: Vec<Reproducer> = (0..attempts).map(candidate).collect();
-            if let Some(found) = self.first_failing(MinimizePass::Sample, &batch)? {
+            if let Some(found) = self.first_failing(&batch)? {
                 return Ok(Some(found));
             }
         }
@@ -446,7 +446,7 @@ impl<'a, E> Minimizer<'a, E> {
                 batch
                     .extend((1..=self.reseeds).flat_map(|seed| reseeded_without_each(&best, seed)));
             }
-            match self.first_failing(MinimizePass::Remove, &batch)? {
+            match self.first_failing(&batch)? {
                 Some(smaller) => {
                     best = smaller;
                     parts = parts.saturating_sub(1).max(2);
@@ -466,9 +466,7 @@ impl<'a, E> Minimizer<'a, E> {
         }
         let plain = (0..RETIMINGS).map(|_| self.retime(&from, faults.clone(), false));
         let plain: Vec<Reproducer> = plain.collect();
-        Ok(self
-            .first_failing(MinimizePass::RemoveForks, &plain)?
-            .unwrap_or(from))
+        Ok(self.first_failing(&plain)?.unwrap_or(from))
     }
 
     /// Rounds times and durations ever more coarsely while the failure survives.
@@ -481,10 +479,7 @@ impl<'a, E> Minimizer<'a, E> {
             if rounded == best.faults.as_deref().unwrap_or_default() {
                 continue;
             }
-            match self.first_failing(
-                MinimizePass::Round,
-                &with_faults(&best, std::iter::once(rounded)),
-            )? {
+            match self.first_failing(&with_faults(&best, std::iter::once(rounded)))? {
                 Some(simpler) => best = simpler,
                 None => break,
             }

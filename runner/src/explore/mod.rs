@@ -22,7 +22,6 @@ pub(crate) mod driver;
 mod goal;
 pub(crate) mod islands;
 pub(crate) mod minimize;
-pub(crate) mod minimize_stats;
 #[cfg(feature = "testing")]
 pub mod reproducer;
 #[cfg(not(feature = "testing"))]

@@ -28,7 +28,7 @@ use chaosrun_checkers::property::ReachabilityTally;
 use chaosrun_language::plan::model::SearchTechnique;
 use chaosrun_outcome::outcome::summary::NetworkSummary;
 use chaosrun_policies::TapePolicy;
-use chaosrun_simulator::executor::{AssertionCounts, BranchSummary};
+use chaosrun_simulator::executor::{AssertionCounts, BranchResult, BranchSummary};
 use chaosrun_simulator::run::PeakState;
 use chaosrun_simulator::run::observed::ObservedState;
 use chaosrun_vmm::tape::{StreamState, Tape};
@@ -38,7 +38,6 @@ use super::goal::TimeLeft;
 use super::islands::IslandProgress;
 use super::strategy::StrategyTable;
 use super::tree::{ROOT, SearchTree, TreeNodeId};
-pub(super) use branch::BranchDetails;
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
@@ -208,27 +207,8 @@ impl Search {
         }
     }
 
-    /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`. Its only
-    /// technique is the corpus.
-    #[must_use]
+    /// Starts a search with the techniques of `portfolio`, from the ready cluster with the state `observed`.
     pub fn new(
-        settings: SearchSettings,
-        tape: Tape,
-        ready_ns: u64,
-        observed: &ObservedState,
-    ) -> Self {
-        Self::with_portfolio(
-            settings,
-            Portfolio::default(),
-            None,
-            tape,
-            ready_ns,
-            observed,
-        )
-    }
-
-    /// A search that uses the techniques of `portfolio`.
-    pub fn with_portfolio(
         settings: SearchSettings,
         portfolio: Portfolio,
         islands: Option<IslandProgress>,
@@ -311,15 +291,8 @@ impl Search {
 
     /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
     /// if the branch's end was added to the tree.
-    pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
-        self.admit_with(summary, BranchDetails::NONE)
-    }
-
-    pub(super) fn admit_with(
-        &mut self,
-        summary: &BranchSummary,
-        details: BranchDetails<'_>,
-    ) -> Option<TreeNodeId> {
+    pub fn admit(&mut self, result: &BranchResult) -> Option<TreeNodeId> {
+        let summary = &result.summary;
         let branch = self
             .planned
             .pop_front()
@@ -329,23 +302,23 @@ impl Search {
             None => self.corpus.record_coverage(summary),
             Some(_) => Novelty::default(),
         };
-        let news = self.record_failures(&branch, summary, details.causes);
-        self.record_outside_routes(&branch, summary.at_ns, details.outside_routes);
+        let news = self.record_failures(&branch, summary, &result.causes);
+        self.record_outside_routes(&branch, summary.at_ns, &result.outside_routes);
         self.portfolio.react_to(news, &branch);
         self.follow_published_goals(&summary.observed);
-        self.portfolio.most_threads = self.portfolio.most_threads.max(details.most_threads);
-        if details.missed_start_crash {
+        self.portfolio.most_threads = self.portfolio.most_threads.max(result.most_threads);
+        if result.missed_start_crash {
             self.portfolio.end_start_crashes(&branch);
         }
         if branch.observed_edges.is_some() {
             novelty.edges = self
                 .portfolio
                 .edges
-                .record(&summary.coverage, details.faultless_edges);
+                .record(&summary.coverage, &result.faultless_edges);
         }
         let is_usable = news == FailureNews::Nothing;
         let sites = self.portfolio.wanted(if is_usable && !branch.is_extra {
-            details.sites
+            &result.sites
         } else {
             &[]
         });
@@ -374,7 +347,7 @@ impl Search {
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
         if branch.technique.is_none() && is_usable && self.portfolio.uses(SearchTechnique::Corpus) {
-            self.offer_peaks(&branch, summary, details.peaks, &mut novelty);
+            self.offer_peaks(&branch, summary, &result.peaks, &mut novelty);
             let affordable_ns = u128::from(length_ns) * SHORT_BRANCH_INSTRUCTIONS
                 / u128::from(summary.instructions.max(1));
             self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)

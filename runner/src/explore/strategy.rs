@@ -6,8 +6,8 @@ use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::FaultTrigger;
 use chaosrun_language::plan::model::{ExploreMode, InterleaveSpec};
 use chaosrun_language::scenario::vocab::FaultKind;
-use chaosrun_policies::TapePolicy;
-use chaosrun_policies::is_crash;
+use chaosrun_outcome::outcome::summary::StrategySummary;
+use chaosrun_policies::{TapePolicy, is_crash};
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
 
@@ -83,8 +83,8 @@ impl Strategy {
             changed.reseed_topic(*topic, draws.below(SEED_LIMIT));
         }
         if self.topics().contains(&StreamTopic::Faults) {
-            changed.enable_storms(self == Self::Storms);
-            changed.enable_ambushes(self == Self::Ambushes);
+            changed.hints.storms = self == Self::Storms;
+            changed.hints.ambushes = self == Self::Ambushes;
         }
         changed
     }
@@ -155,41 +155,9 @@ fn randomly_timed_kinds(plan: &Plan) -> impl Iterator<Item = FaultKind> {
     )
 }
 
-/// Totals over all branches of one strategy.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrategyStats {
-    /// The number of branches.
-    pub branches: u64,
-    /// The guest instructions that the branches executed.
-    pub instructions: u64,
-    /// The sum of their novelty: new states, new assertion outcomes, and new coverage or goal
-    /// progress.
-    pub new: u64,
-    /// The number of branches that violated a property.
-    pub failed: u64,
-}
-
-impl StrategyStats {
-    pub(super) fn add(&mut self, instructions: u64, new: u64, failed: bool) {
-        self.merge(Self {
-            branches: 1,
-            instructions,
-            new,
-            failed: failed.into(),
-        });
-    }
-
-    pub(super) fn merge(&mut self, other: Self) {
-        self.branches += other.branches;
-        self.instructions = self.instructions.saturating_add(other.instructions);
-        self.new += other.new;
-        self.failed += other.failed;
-    }
-}
-
 /// The statistics of every strategy that has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrategyTable(pub BTreeMap<Strategy, StrategyStats>);
+pub struct StrategyTable(pub BTreeMap<Strategy, StrategySummary>);
 
 /// The exclusive upper bound of generated seeds, which keeps them readable in scenarios.
 pub(super) const SEED_LIMIT: u64 = 1_000_000_000;

@@ -2,8 +2,7 @@
 
 use chaosrun_language::plan::model::{ExploreSpec, GoalDirection};
 use chaosrun_outcome::outcome::summary::{
-    ExplorationSummary, GoalSummary, RoundSummary, SnapshotSummary, StrategySummary,
-    ViolationSummary,
+    ExplorationSummary, GoalSummary, RoundSummary, SnapshotSummary, ViolationSummary,
 };
 use chaosrun_protocol::{HIGHEST, LOWEST};
 
@@ -17,15 +16,9 @@ const MAX_LISTED_NODES: usize = 4_000;
 /// running.
 #[must_use]
 pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> ExplorationSummary {
-    let strategies = search.strategy_stats().map(|(name, stats)| {
-        let stats = StrategySummary {
-            branches: stats.branches,
-            instructions: stats.instructions,
-            new: stats.new,
-            failed: stats.failed,
-        };
-        (name.to_owned(), stats)
-    });
+    let strategies = search
+        .strategy_stats()
+        .map(|(name, stats)| (name.to_owned(), *stats));
     let mut coverage = 0;
     let rounds = search.all_rounds().map(|round| RoundSummary {
         cells: round.cells,

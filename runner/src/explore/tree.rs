@@ -185,18 +185,16 @@ impl SearchTree {
             (seed != node.tape.seed_of(topic)).then_some(seed)
         };
         let schedule = Some(tape.schedule()).filter(|now| *now != node.tape.schedule());
-        let hints = tape.hints();
-        let before = node.tape.hints();
+        let hints = tape.hints;
+        let before = node.tape.hints;
         let fork = ForkSpec {
             at_ns: node.at_ns - self.get(ROOT).at_ns,
             faults: new_seed(StreamTopic::Faults),
             inputs: new_seed(StreamTopic::Inputs),
             schedule: schedule.map(|(seed, _)| seed),
             steps: schedule.and_then(|(_, steps)| steps),
-            storms: Some(tape.storms_enabled())
-                .filter(|storms| *storms != node.tape.storms_enabled()),
-            ambushes: Some(tape.ambushes_enabled())
-                .filter(|now| *now != node.tape.ambushes_enabled()),
+            storms: Some(tape.hints.storms).filter(|storms| *storms != node.tape.hints.storms),
+            ambushes: Some(tape.hints.ambushes).filter(|now| *now != node.tape.hints.ambushes),
             vary: Some(hints.vary).filter(|now| *now != before.vary),
             sequences: Some(hints.sequences).filter(|now| *now != before.sequences),
             calm: Some(hints.calm).filter(|now| *now != before.calm),

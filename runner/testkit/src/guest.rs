@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use chaosrun_artifact::initrd::{Compression, Initrd};
+use chaosrun_artifact::initrd::Initrd;
 use chaosrun_artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineConfig, MachineStop, StateHash};
@@ -213,5 +213,5 @@ pub fn busybox_root(command: &str) -> Initrd {
 
 /// Builds the cpio archive without compression, which boots fastest.
 pub fn pack(initrd: &Initrd) -> Vec<u8> {
-    initrd.build(Compression::None).expect("build the initrd")
+    initrd.build()
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use chaosrun_test_support::ScratchDir;
+use chaosrun_test_support::{ScratchDir, write_file};
 
 use super::{TestDir, assert_exit, stderr, stdout};
 
@@ -93,9 +93,7 @@ impl AptHost {
         let Package(name, version, depends, files) = package;
         let root = ScratchDir::new();
         for file in *files {
-            let path = root.path().join(file);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, format!("{file} of {version}")).unwrap();
+            write_file(root.path().join(file), format!("{file} of {version}"));
         }
         let depends = match *depends {
             "" => String::new(),

@@ -12,7 +12,7 @@ use chaosrun_language::plan::model::ForkSpec;
 use chaosrun_simulator::executor::{
     BatchObserver, BranchExecutor, BranchRequest, BranchResult, CacheHint, ClusterSpec, Executor,
     PathStep, Request, RequestQueue, Response, RootState, RunExecutor, RunRange, RunRequest,
-    RunTask, Segment, SegmentTape, TaskError, TrialExecutor, TrialRequest, execute_all, run_batch,
+    RunTask, Segment, SegmentTape, TrialExecutor, TrialRequest, execute_all, run_batch,
 };
 use chaosrun_simulator::replay::compare::difference;
 use chaosrun_simulator::run::{
@@ -31,17 +31,7 @@ use crate::faults::pair::{MILLI, compiled, images};
 /// An observer that ignores everything.
 struct SilentObserver;
 
-impl BatchObserver for SilentObserver {
-    fn begin(&self, _: usize) {}
-
-    fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
-        None
-    }
-
-    fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
-        true
-    }
-}
+impl BatchObserver for SilentObserver {}
 
 #[test]
 #[ignore = "takes over 10 CPU seconds"]
@@ -270,7 +260,14 @@ fn search_of(
         goals: Vec::new(),
     };
     let tape = spec.tape.without_boot_seed();
-    let mut search = Search::new(settings, tape, root.ready_ns, &root.observed);
+    let mut search = Search::new(
+        settings,
+        Default::default(),
+        None,
+        tape,
+        root.ready_ns,
+        &root.observed,
+    );
     let mut enough = |search: &Search| (search.rounds.len() == rounds).then(String::new);
     drive_search(&mut search, executor, &mut enough, &|_| {}, &|| None).unwrap();
     search
@@ -300,7 +297,7 @@ fn branch_executor(
     jobs: usize,
     memory: u64,
 ) -> (BranchExecutor<'_>, RootState) {
-    let executor = BranchExecutor::new(spec, jobs, memory, &|| None);
+    let executor = BranchExecutor::new(spec, None, jobs, memory, &|| None);
     let executor = executor.unwrap().unwrap();
     let root = executor.root().clone();
     (executor, root)
@@ -498,7 +495,7 @@ fn a_search_reuses_a_ready_snapshot_and_is_not_charged_for_boots() {
             let again = asked.swap(true, Ordering::Relaxed);
             (again && ready.is_some()).then(|| "it began at power-on".to_owned())
         };
-        let executor = BranchExecutor::new(source, 2, u64::MAX, &stop);
+        let executor = BranchExecutor::new(source, None, 2, u64::MAX, &stop);
         let mut executor = executor.unwrap().unwrap();
         let root = executor.root().clone();
         search_of(&mut executor, (source, &root), 1, 200 * MILLI)

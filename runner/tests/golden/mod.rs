@@ -34,6 +34,11 @@ const CASES: &[(&str, u32, bool)] = &[
     ("crash-test", 3, true),
 ];
 
+const REDIS: workload::ClientBuild = workload::ClientBuild {
+    client: WorkloadClient::Redis,
+    has_tls: false,
+};
+
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -181,7 +186,7 @@ fn host_programs(case: &str, model: u32) -> String {
     let store = ArtifactStore::open(ArtifactProgress::Silent).unwrap();
     let mut parts = builtin_programs(&store, model).unwrap();
     match case {
-        "workload" => parts.push(workload::program(&store, WorkloadClient::Redis, model).unwrap()),
+        "workload" => parts.push(workload::obtain(&store, REDIS, model).unwrap()),
         "compose" => parts.push(busybox_image()),
         _ => {}
     }

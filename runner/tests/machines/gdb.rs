@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use chaosrun_test_support::ScratchDir;
 
-use super::packages;
-use super::programs;
+use super::{packages, programs};
 use crate::program;
 
 /// Runs a program until it aborts, and returns the directory with the recording.

@@ -6,7 +6,7 @@ use std::path::Path;
 use chaosrun_artifact::node_image::{NodeImage, node_images};
 use chaosrun_artifact::{ArtifactProgress, ArtifactStore, HostFiles};
 use chaosrun_language::plan::compile_all;
-use chaosrun_test_support::ScratchDir;
+use chaosrun_test_support::{ScratchDir, write_file};
 use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 use chaosrun_vmm::time::VirtTime;
 
@@ -52,11 +52,7 @@ fn console_until(image: &NodeImage, text: &str) -> String {
 /// Creates a crate whose program prints its hostname, arguments, environment and files.
 fn project() -> ScratchDir {
     let root = ScratchDir::new();
-    let put = |path: &str, text: &str| {
-        let path = root.path().join(path);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, text).unwrap();
-    };
+    let put = |path: &str, text: &str| write_file(root.path().join(path), text);
     put(
         "app/Cargo.toml",
         "[package]\nname = \"app\"\nversion = \"0.1.0\"\nedition = \"2024\"\n[workspace]\n",

@@ -68,7 +68,10 @@ impl NixEnv {
                 features: Vec::new(),
                 sancov: false,
             };
-            guest::build(&store, &wanted).expect("build the guest")
+            guest::build(&store, &wanted)
+                .expect("build the guest")
+                .program
+                .to_vec()
         });
         self.package("chaosrun-guests/bin/chaosrun-net", &net);
         self.package("chaosrun-guests/bin/chaosrun-demo", &demo);

@@ -292,7 +292,13 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
     one.attachments[0].path = "events.jsonl".to_owned();
     let path = dir.path().join("report.html");
     let document = ReportDocument::new("0.1.0", vec![one]);
-    html::write(&document, dir.path(), fs::File::create(&path).unwrap()).unwrap();
+    html::write(
+        &document,
+        dir.path(),
+        &|_| None,
+        fs::File::create(&path).unwrap(),
+    )
+    .unwrap();
     assert!(fs::metadata(&path).unwrap().len() <= 5_000_000);
 
     let mut browser = Browser::new(1280, 900);

@@ -1,10 +1,8 @@
 //! The environment of a program on its node: files, routes, disks, the date, random numbers and
 //! scripts.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project, RunResult, run};
+use crate::runs::stacks::write;
 
 /// Returns a scenario whose guest `g` has busybox and the keys in `guest`.
 fn scenario(guest: &str, rest: &str) -> String {
@@ -20,13 +18,6 @@ fn seen(result: &RunResult, node: &str) -> Vec<String> {
     let console = String::from_utf8(result.file(&format!("consoles/{node}.log"))).unwrap();
     let lines = console.lines().filter_map(|line| line.split_once("seen "));
     lines.map(|(_, rest)| rest.to_owned()).collect()
-}
-
-fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
-    let path = project.path(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(&path, content).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
 }
 
 #[test]

@@ -6,6 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use chaosrun_test_support::write_file;
+
 use crate::runs::exploring::lossy_store;
 use crate::runs::harness::{
     HOST_ERROR, PASSED, PROPERTY_FAILED, Project, cluster, with_properties, without_properties,
@@ -21,9 +23,7 @@ pub fn failing() -> String {
 }
 
 fn put(project: &Project, name: &str) {
-    let path = project.path(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, "mine").unwrap();
+    write_file(project.path(name), "mine");
 }
 
 /// Reads the scenario and the recording of a finding.

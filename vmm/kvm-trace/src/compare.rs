@@ -28,7 +28,6 @@ pub enum KvmVerdict {
 
 /// The result of [`compare`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct KvmComparison {
     /// Whether the traces are equal.
     pub verdict: KvmVerdict,

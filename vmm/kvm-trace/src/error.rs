@@ -8,7 +8,6 @@ use thiserror::Error;
 
 /// A trace cannot be recorded, read or written.
 #[derive(Debug, Error, Diagnostic)]
-#[non_exhaustive]
 pub enum KvmTraceError {
     /// The kernel denied the named step.
     #[error("tracing KVM needs privileges: not permitted to {0}")]

@@ -58,7 +58,6 @@ pub(crate) struct KvmTraceFooter {
 /// Why a recording ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum KvmTraceEnd {
     /// The command succeeded, or the attached process ended in any way.
     Exited,

@@ -370,17 +370,7 @@ pub trait Engine: Send {
 ///
 /// # Errors
 /// If this host cannot run the engine, or the engine lacks a feature of `model`.
-pub fn build(
-    kind: EngineKind,
-    model: &CpuModel,
-    options: &EngineOptions,
-    code: &CodeStore,
-) -> Result<Box<dyn Engine>, EngineError> {
-    build_for(MachineModel::NEWEST, kind, model, options, code)
-}
-
-/// Like [`build`], for a given machine model.
-pub(crate) fn build_for(
+pub(crate) fn build(
     machine: MachineModel,
     kind: EngineKind,
     model: &CpuModel,

@@ -205,7 +205,7 @@ pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
     } else {
         IMAGE_DATE_NS
     };
-    let mut virtio = VirtioState::for_model(&config.virtio_devices(), config.tape.model());
+    let mut virtio = VirtioState::new(&config.virtio_devices(), config.tape.model());
     virtio.set_hidden(!introduced);
     PlatformState {
         clock: MachineClock::new(config.rate),

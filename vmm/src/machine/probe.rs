@@ -63,7 +63,6 @@ pub trait MachineProbe: Send {
 }
 
 /// Instructions that one vCPU has just executed.
-#[non_exhaustive]
 pub struct ProbedSlice<'a> {
     /// The machine afterwards.
     pub machine: &'a Machine,

@@ -185,7 +185,7 @@ impl Machine {
             .and_then(|caches| engine::build_from_warm_caches(caches, &model, options, code))
         {
             Some(heir) => heir,
-            None => engine::build_for(config.tape.model(), config.engine, &model, options, code)?,
+            None => engine::build(config.tape.model(), config.engine, &model, options, code)?,
         };
         Ok(Self::assemble(config, engine, ram, booted.clone()))
     }

@@ -102,7 +102,7 @@ impl Machine {
         };
         let booted = boot::load(&mut ram, &source)?;
         let model = config.cpu_model();
-        let mut engine = engine::build_for(
+        let mut engine = engine::build(
             config.tape.model(),
             config.engine,
             &model,
@@ -228,7 +228,7 @@ impl Machine {
         };
         // The dirty log belongs to the old engine.
         self.engine.collect_dirty(&mut self.ram)?;
-        let mut engine = engine::build_for(self.machine_model, kind, &model, options, &self.code)?;
+        let mut engine = engine::build(self.machine_model, kind, &model, options, &self.code)?;
         for vcpu in 0..self.engine.vcpus() {
             engine.set_state(vcpu, &self.engine.state(vcpu)?)?;
         }

@@ -13,7 +13,6 @@ pub const TRAP_STOP_NS: u64 = 100_000;
 /// What a system call does. `write` on a socket, for example, is [`Self::Send`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the variants are named after system calls")]
 pub enum CallKind {
     Fsync,
@@ -133,7 +132,6 @@ pub const fn partial_write_site(site: u32) -> u32 {
 
 /// A system call of a guest program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TracedCall {
     /// What the call does.
     pub kind: CallKind,
@@ -157,7 +155,6 @@ impl TracedCall {
 
 /// What the tracer knows about a running thread. The IDs are not those that the guest uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ThreadIdentity {
     /// Distinguishes the threads that exist at one time.
     pub thread: u64,
@@ -203,7 +200,6 @@ pub struct CallTraits {
 
 /// A call that was observed or trapped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CallEvent {
     /// The index of the node.
     pub node: usize,

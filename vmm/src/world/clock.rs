@@ -42,11 +42,6 @@ impl NodeClock {
         clock
     }
 
-    /// The current drift in parts per billion.
-    pub fn drift(&self) -> i64 {
-        self.ppb
-    }
-
     /// Sets the drift from `now` on. `now` must not precede the last change.
     pub fn set_drift(&mut self, now: VirtTime, ppb: i64) {
         // A change in the past could make local time run backwards.
@@ -168,7 +163,7 @@ mod tests {
     #[test]
     fn drift_beyond_the_limits_and_the_end_of_time_saturate() {
         let clock = NodeClock::new(i64::MAX);
-        assert_eq!(clock.drift(), DRIFT_PPB.1);
+        assert_eq!(clock.ppb, DRIFT_PPB.1);
         assert_eq!(clock.local_at(VirtTime(u64::MAX)), VirtTime(u64::MAX));
         let stopped = NodeClock::new(i64::MIN);
         assert_eq!(stopped.world_at(VirtTime(u64::MAX)), VirtTime(u64::MAX));

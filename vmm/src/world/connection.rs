@@ -31,7 +31,6 @@ fn flow_of(packet: &SlicedPacket<'_>) -> Option<([SocketAddrV4; 2], bool)> {
 
 /// What happens to a connection's segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ConnectionFaultKind {
     /// They arrive this many nanoseconds later.
     Delay(u64),

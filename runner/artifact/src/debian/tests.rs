@@ -2,15 +2,15 @@
 
 use std::os::unix::fs::symlink;
 
+use chaosrun_test_support::write_file;
+
 use super::*;
 
 /// A root with these files, each of which has its path as content.
 fn root(files: &[&str]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     for file in files {
-        let path = root.path().join("root").join(file);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, file).unwrap();
+        write_file(root.path().join("root").join(file), file);
     }
     root
 }

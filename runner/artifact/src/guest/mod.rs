@@ -52,15 +52,7 @@ pub struct GuestCrate {
 /// # Errors
 /// The sources differ from the plan's, or cargo is missing or fails. The error includes cargo's
 /// messages.
-pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<Vec<u8>, ArtifactError> {
-    Ok(build_with_symbols(store, wanted)?.program.to_vec())
-}
-
-/// Like [`build`], with the location of the debug information.
-pub(super) fn build_with_symbols(
-    store: &ArtifactStore,
-    wanted: &GuestCrate,
-) -> Result<GuestSymbols, ArtifactError> {
+pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<GuestSymbols, ArtifactError> {
     let built = cargo::CargoBuild::new(store, wanted)?;
     let recipe = built.recipe()?;
     let whole = unstripped(store, &built, &recipe)?;

@@ -332,17 +332,15 @@ fn canonical(value: Option<&Value>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::*;
     use std::fs;
 
     /// A workspace whose crate `app` depends on `lib` by path and on `dep` through the lock file.
     fn project() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
-        let put = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
+        let put = |path: &str, text: &str| write_file(root.path().join(path), text);
         put(
             "Cargo.toml",
             "[workspace]\nmembers = [\"app\", \"lib\", \"other\"]\n\

@@ -4,6 +4,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use chaosrun_test_support::write_file;
+
 use super::*;
 
 const GOOD: &str = "fn main() { println!(\"{} {}\", helper::WORD, file!()); panic!(\"here\") }";
@@ -11,11 +13,7 @@ const GOOD: &str = "fn main() { println!(\"{} {}\", helper::WORD, file!()); pani
 /// A workspace with a binary and a library.
 fn project(main: &str) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
-    let put = |path: &str, text: &str| {
-        let path = root.path().join(path);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, text).unwrap();
-    };
+    let put = |path: &str, text: &str| write_file(root.path().join(path), text);
     put(
         "Cargo.toml",
         "[workspace]\nmembers = [\"app\", \"helper\"]\nresolver = \"3\"\n",
@@ -64,8 +62,12 @@ fn a_program_is_static_and_the_same_from_two_checkouts() {
     let other_cache = tempfile::tempdir().unwrap();
     let (first, second) = (project(GOOD), project(GOOD));
 
-    let a = build(&store(cache.path()), &app(first.path())).unwrap();
-    let b = build(&store(other_cache.path()), &app(second.path())).unwrap();
+    let a = build(&store(cache.path()), &app(first.path()))
+        .unwrap()
+        .program;
+    let b = build(&store(other_cache.path()), &app(second.path()))
+        .unwrap()
+        .program;
 
     assert_eq!(a.len(), b.len());
     assert!(a == b, "the bytes differ");
@@ -92,7 +94,7 @@ fn a_program_is_built_again_only_if_something_changed() {
         .join(format!("symbols-{name}.log"));
     let built = |store: &ArtifactStore| {
         let _ = fs::remove_file(&log);
-        let program = build(store, &app).unwrap();
+        let program = build(store, &app).unwrap().program;
         (program, log.exists())
     };
 

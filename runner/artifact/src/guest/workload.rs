@@ -24,12 +24,15 @@ const TLS_FEATURE: &str = "tls";
 
 /// One build of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ClientBuild {
-    client: WorkloadClient,
-    has_tls: bool,
+pub struct ClientBuild {
+    /// Its only client.
+    pub client: WorkloadClient,
+    /// Whether that can use TLS.
+    pub has_tls: bool,
 }
 
 impl ClientBuild {
+    /// The build that a workload needs.
     pub fn of(spec: &WorkloadSpec) -> Self {
         Self {
             client: spec.client,
@@ -51,23 +54,8 @@ impl ClientBuild {
     }
 }
 
-/// The executable for `client` without TLS. It is public for benchmarks.
-pub fn program(
-    store: &ArtifactStore,
-    client: WorkloadClient,
-    model: u32,
-) -> Result<Vec<u8>, ArtifactError> {
-    obtain(
-        store,
-        ClientBuild {
-            client,
-            has_tls: false,
-        },
-        model,
-    )
-}
-
-pub(crate) fn obtain(
+/// The executable of a build, as a machine model runs it.
+pub fn obtain(
     store: &ArtifactStore,
     wanted: ClientBuild,
     model: u32,

@@ -71,14 +71,4 @@ pub enum InitrdError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// A compressor failed.
-    #[error("cannot compress the initrd")]
-    #[diagnostic(
-        code(chaosrun::initrd::compress),
-        help("check the free memory, or leave the initrd uncompressed")
-    )]
-    Compress {
-        /// The compressor's error.
-        source: io::Error,
-    },
 }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-mod compress;
 mod cpio;
 mod error;
 mod layers;
@@ -18,7 +17,6 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
-pub use compress::Compression;
 pub use error::InitrdError;
 
 use path::CleanPath;
@@ -289,16 +287,14 @@ impl Initrd {
             .sum()
     }
 
-    /// Writes the cpio archive and compresses it.
-    ///
-    /// # Errors
-    /// The compressor fails.
-    pub fn build(&self, compression: Compression) -> Result<Vec<u8>, InitrdError> {
+    /// Writes the cpio archive. It is not compressed, because decompression costs a guest about a hundred
+    /// instructions per byte.
+    pub fn build(&self) -> Vec<u8> {
         let entries = self
             .entries
             .iter()
             .filter_map(|(path, number)| Some((path.as_ref(), *number, self.inodes.get(number)?)));
-        compression.apply(cpio::write(entries))
+        cpio::write(entries)
     }
 
     /// The inode at `path`.

@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixListener;
@@ -56,7 +55,7 @@ fn parse(archive: &[u8]) -> Vec<ParsedRecord> {
 }
 
 fn names(initrd: &Initrd) -> Vec<String> {
-    let records = parse(&initrd.build(Compression::None).unwrap());
+    let records = parse(&initrd.build());
     records
         .iter()
         .map(|record| String::from_utf8_lossy(&record.name).into_owned())
@@ -73,7 +72,7 @@ fn sample() -> Initrd {
 
 #[test]
 fn an_archive_reads_back_as_what_went_in() {
-    let records = parse(&sample().build(Compression::None).unwrap());
+    let records = parse(&sample().build());
 
     let record = |inode, name: &[u8], mode, device, content: &[u8]| ParsedRecord {
         name: name.to_vec(),
@@ -101,32 +100,14 @@ fn the_order_of_adding_does_not_matter() {
     other.symlink("bin/sh", "busybox").unwrap();
     other.file("/init", 0o755, "#!/bin/sh\n").unwrap();
 
-    assert_eq!(
-        other.build(Compression::Zstd).unwrap(),
-        sample().build(Compression::Zstd).unwrap()
-    );
-}
-
-#[test]
-fn both_compressions_unpack_to_the_archive() {
-    let plain = sample().build(Compression::None).unwrap();
-    let gzip = sample().build(Compression::Gzip).unwrap();
-    let zstd = sample().build(Compression::Zstd).unwrap();
-
-    let mut unpacked = Vec::new();
-    flate2::read::GzDecoder::new(&gzip[..])
-        .read_to_end(&mut unpacked)
-        .unwrap();
-    assert_eq!(unpacked, plain);
-    assert_eq!(zstd::stream::decode_all(&zstd[..]).unwrap(), plain);
-    assert_eq!(gzip[4..8], [0; 4], "the time in the gzip header");
+    assert_eq!(other.build(), sample().build());
 }
 
 #[test]
 fn a_later_file_replaces_an_earlier_one() {
     let mut initrd = sample();
     initrd.file("init", 0o700, "new").unwrap();
-    let records = parse(&initrd.build(Compression::None).unwrap());
+    let records = parse(&initrd.build());
     assert_eq!(records.len(), 5);
     assert_eq!(
         (records[4].mode, records[4].content.as_slice()),
@@ -186,7 +167,7 @@ fn malformed_paths_are_refused() {
 
 /// Name, inode, number of links and content of all records.
 fn links(initrd: &Initrd) -> Vec<(String, u32, u32, Vec<u8>)> {
-    let records = parse(&initrd.build(Compression::None).unwrap());
+    let records = parse(&initrd.build());
     let told = |r: ParsedRecord| {
         let name = String::from_utf8_lossy(&r.name).into_owned();
         (name, r.inode, r.links, r.content)
@@ -299,7 +280,7 @@ fn names_that_are_not_utf8_are_kept() {
     fs::write(directory.path().join(OsStr::from_bytes(b"caf\xe9")), "x").unwrap();
     let mut initrd = Initrd::new();
     initrd.tree(directory.path()).unwrap();
-    let records = parse(&initrd.build(Compression::None).unwrap());
+    let records = parse(&initrd.build());
     assert_eq!(records[0].name, b"caf\xe9");
 }
 
@@ -317,7 +298,7 @@ fn a_tree_with_link_loops_is_taken_once() {
     initrd.tree(root).unwrap();
 
     assert_eq!(names(&initrd), ["a", "a/b", "a/b/up", "a/file", "itself"]);
-    let records = parse(&initrd.build(Compression::None).unwrap());
+    let records = parse(&initrd.build());
     assert_eq!(records[2].content, b"..");
     assert_eq!(records[3].mode, 0o104_750);
 }
@@ -331,7 +312,7 @@ fn two_copies_of_a_tree_give_the_same_bytes() {
         }
         let mut initrd = Initrd::new();
         initrd.tree(directory.path()).unwrap();
-        initrd.build(Compression::Gzip).unwrap()
+        initrd.build()
     };
     assert_eq!(build(["a", "b", "c"]), build(["c", "a", "b"]));
 }

@@ -27,21 +27,18 @@ use chaosrun_vmm::disk::DiskBacking;
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
 use crate::guest::{self, init};
-use crate::initrd::{Compression, Initrd, normalize_script};
-use crate::kernel::KernelArtifact;
-use crate::kernel::planned_kernel;
+use crate::initrd::{Initrd, normalize_script};
+use crate::kernel::{KernelArtifact, planned_kernel};
 use crate::sparse::SparseContent;
 use crate::store::ArtifactStore;
-use chaosrun_language::plan::ModelRule;
-use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::lock::ScenarioLock;
 use chaosrun_language::plan::model::{
     AddedFile, Artifact, DiskSource, DiskSpec, FileContent, Filesystem, GuestSource, GuestSpec,
     NodeSpec, Plan, RootStorage,
 };
-use chaosrun_language::plan::placeholder;
 use chaosrun_language::plan::user::GuestUser;
+use chaosrun_language::plan::{ModelRule, PlanOrigins, placeholder};
 
 mod accounts;
 mod base;
@@ -165,7 +162,7 @@ impl<'a> ImageBuilder<'a> {
             }
             own.file(chaosrun_protocol::node::PATH, 0o644, config.to_json())?;
             let mut archive = shared.archive.to_vec();
-            archive.extend(own.build(Compression::None)?);
+            archive.extend(own.build());
             let hash = blake3::hash(&archive);
             (archive.into(), hash, None)
         };
@@ -314,7 +311,7 @@ impl<'a> ImageBuilder<'a> {
             }
         }
         let others: usize = archives.iter().map(|archive| archive.len()).sum();
-        archives.push(first.build(Compression::None)?.into());
+        archives.push(first.build().into());
         let archive: Arc<[u8]> = concatenated(&archives).into();
         Ok(SharedInitrd {
             hash: blake3::hash(&archive),
@@ -564,7 +561,7 @@ impl<'a> ImageBuilder<'a> {
                 sancov,
             } => {
                 let wanted = self.wanted(source, bin, features, *sancov)?;
-                let built = guest::build_with_symbols(self.store, &wanted)?;
+                let built = guest::build(self.store, &wanted)?;
                 self.parts
                     .symbols
                     .push((guest.program.clone(), built.clone()));

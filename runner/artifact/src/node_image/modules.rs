@@ -212,6 +212,8 @@ fn modinfo(elf: &[u8]) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::*;
 
     /// An ELF file with only a section `.modinfo`.
@@ -243,9 +245,7 @@ mod tests {
         let tree = tempfile::tempdir().unwrap();
         let root = tree.path().join("lib/modules/6.1");
         for (path, depends) in modules {
-            let path = root.join("kernel").join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, elf(depends)).unwrap();
+            write_file(root.join("kernel").join(path), elf(depends));
         }
         fs::create_dir_all(&root).unwrap();
         fs::write(root.join("modules.builtin"), built_in).unwrap();

@@ -7,15 +7,12 @@ use super::*;
 use crate::HostFiles;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::{CompiledPlan, compile_all};
+use chaosrun_test_support::write_file;
 
 /// A directory with the files that the test scenarios name.
 fn dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let put = |path: &str, content: &[u8]| {
-        let path = dir.path().join(path);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, content).unwrap();
-    };
+    let put = |path: &str, content: &[u8]| write_file(dir.path().join(path), content);
     put("kernel", b"a kernel");
     put("drivers.cpio", b"drivers");
     put("whole.cpio", b"whole!");
@@ -247,7 +244,7 @@ fn the_guest_tool_of_model_1_is_a_link_to_init() {
     let compiled = plan(dir.path(), &format!("model 1\n{CLUSTER}"));
     let mut root = Initrd::new();
     images(&store, &compiled).add_guest_tool(&mut root).unwrap();
-    let entries = entries(&root.build(Compression::None).unwrap());
+    let entries = entries(&root.build());
     assert_eq!(content(&entries, GUEST_TOOL_PATH), b"/init");
 }
 

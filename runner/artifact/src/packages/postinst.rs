@@ -207,16 +207,14 @@ fn bundle_certificates(root: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::*;
 
     #[test]
     fn emulated_scripts_create_files_and_replace_nothing() {
         let root = tempfile::tempdir().unwrap();
-        let put = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
+        let put = |path: &str, text: &str| write_file(root.path().join(path), text);
         put("usr/bin/busybox", "b");
         put("usr/sbin/ip", "own");
         put("usr/lib/jvm/java-11/bin/java", "11");

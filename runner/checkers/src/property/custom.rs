@@ -4,11 +4,11 @@
 //! that lacks one gets an inconclusive result.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
+use super::amended::AmendedChecker;
 use super::check_result::CheckResult;
-use super::checker::{Checker, ConsoleLine, RunEnd};
-use super::observation::Observation;
+use super::checker::Checker;
 use crate::outcome::PropertyKind;
 
 type CheckerFactory = Box<dyn Fn(&str) -> Box<dyn Checker> + Send + Sync>;
@@ -30,54 +30,21 @@ pub fn register_checker<C: Checker + 'static>(
 
 pub(super) fn create(name: &str, property: &str) -> Option<Box<dyn Checker>> {
     let factories = FACTORIES.read().unwrap_or_else(PoisonError::into_inner);
-    Some(Box::new(CustomChecker {
-        property: property.to_owned(),
-        inner: factories.get(name)?(property),
-    }))
-}
-
-/// Ensures that a user's checker has a result, so that its property cannot vanish from a passing report.
-#[derive(Clone)]
-struct CustomChecker {
-    property: String,
-    inner: Box<dyn Checker>,
-}
-
-impl Checker for CustomChecker {
-    fn observe(&mut self, observation: &Observation<'_>) {
-        self.inner.observe(observation);
-    }
-
-    fn line(&mut self, line: &ConsoleLine<'_>) {
-        self.inner.line(line);
-    }
-
-    fn advance(&mut self, now_ns: u64) {
-        self.inner.advance(now_ns);
-    }
-
-    fn has_failed(&self) -> bool {
-        self.inner.has_failed()
-    }
-
-    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
-        let mut results = self.inner.finish(end);
-        if results.is_empty() {
-            let reason = "the checker returned no result";
-            results.push(CheckResult::inconclusive(
-                &self.property,
-                PropertyKind::Always,
-                reason,
-            ));
-        }
-        results
-    }
+    let inner = factories.get(name)?(property);
+    // Otherwise the property could vanish from a passing report.
+    let reason = "the checker returned no result";
+    let silent = CheckResult::inconclusive(property, PropertyKind::Always, reason);
+    let amend = Arc::new(move |results: &mut Vec<CheckResult>| {
+        results.extend(results.is_empty().then(|| silent.clone()));
+    });
+    Some(Box::new(AmendedChecker { inner, amend }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::outcome::Verdict;
+    use crate::property::RunEnd;
     use crate::property::replication::ReplicationChecker;
 
     #[test]

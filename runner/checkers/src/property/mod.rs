@@ -10,6 +10,7 @@
 //! This half of the crate does not use `report`.
 
 pub mod always;
+mod amended;
 pub mod analysis;
 mod announced;
 pub mod assertions;

@@ -57,16 +57,6 @@ static RUST: LazyLock<Option<Regex>> =
 static RUST_HOOK: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\bpanicked at \S+\.rs:\d+").expect("the pattern is valid"));
 
-/// Describes the panic or crash that a console line reports, if any.
-#[must_use]
-pub fn panic_in(line: &str) -> Option<&'static str> {
-    cause_in(line, false).map(|cause| match cause {
-        FailureCause::Panic(_) => "a program panicked",
-        FailureCause::Crash(CrashKind::ProgramTrap, _) => "a program crashed",
-        _ => "the kernel crashed",
-    })
-}
-
 fn cause_in(line: &str, knows_hooks: bool) -> Option<FailureCause> {
     let shows = |regex: &LazyLock<Option<Regex>>| regex.as_ref().is_some_and(|r| r.is_match(line));
     // A substring test is much cheaper than the regex, and rejects almost every line.
@@ -264,7 +254,7 @@ impl Checker for NoPanicChecker {
 
 #[cfg(test)]
 mod tests {
-    use super::{NoPanicChecker, panic_in};
+    use super::{NoPanicChecker, cause_in};
 
     #[test]
     fn the_message_of_a_panic_hook_counts_from_model_3() {
@@ -295,7 +285,7 @@ mod tests {
             "thread 'main' panicked at src/main.rs:3:5:",
             "thread 'it's' (17) panicked at src/main.rs:3:5:",
         ] {
-            assert!(panic_in(line).is_some(), "{line}");
+            assert!(cause_in(line, false).is_some(), "{line}");
         }
         for line in [
             "Debugging: BUG: is a word, Oops: too",
@@ -305,7 +295,7 @@ mod tests {
             "the test has not panicked at all",
             "",
         ] {
-            assert!(panic_in(line).is_none(), "{line}");
+            assert!(cause_in(line, false).is_none(), "{line}");
         }
     }
 }

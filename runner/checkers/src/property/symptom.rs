@@ -193,10 +193,8 @@ pub(super) fn command_failure(error: String, output: &str) -> (String, FailureCa
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
 
-    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-    use chaosrun_language::scenario::{load_text, source::ScenarioSyntax};
+    use chaosrun_language::plan::sample_plan;
 
     use super::*;
     use crate::property::observation::ProcessExitStatus;
@@ -215,9 +213,7 @@ mod tests {
             r#"scenario s schema=1 {{ guest db binary=db; node n replicas=2 {{ guest db }}
             properties {{ {property} }}; run duration="9s" }}"#
         );
-        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-        let mut checkers =
-            Checkers::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+        let mut checkers = Checkers::new(&sample_plan(&text));
         let print = |line: &str| ObservationKind::Console(format!("{line}\n").into_bytes());
         let exit = ObservationKind::Init(InitObservation::Ended {
             process: "db".to_owned(),
@@ -265,9 +261,7 @@ mod tests {
     fn a_service_that_stays_down_does_not_hide_another() {
         let text = r#"scenario s schema=1 { guest db binary=db { ready port=1 }
             node n replicas=3 { guest db }; properties { service-checks }; run duration="20s" }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-        let mut checkers =
-            Checkers::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+        let mut checkers = Checkers::new(&sample_plan(text));
         for (seq, node, line) in [
             (1, "n1", "error: no log"),
             (2, "n2", "error: no log"),

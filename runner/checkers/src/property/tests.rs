@@ -18,7 +18,7 @@ use super::observation::{
 };
 use super::{CheckResult, Checkers, RunEnd, RunEndKind};
 use crate::outcome::{FindingKind, Verdict};
-use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all, sample_plan};
 use chaosrun_language::scenario::load_text;
 use chaosrun_language::scenario::source::ScenarioSyntax;
 
@@ -33,15 +33,7 @@ fn plan(properties: &str) -> Plan {
          node \"n\" replicas=3 {{ guest \"app\" }}\n faults {{ quiet \"10s\" }}\n \
          properties {{\n {properties}\n }}\n run duration=\"20s\"\n}}\n"
     );
-    let mut loaded = load_text(
-        &text,
-        ScenarioSyntax::Kdl,
-        "t.kdl",
-        std::path::Path::new("."),
-    );
-    let mut plans = compile_all(&mut loaded, &NameOnlyResolver);
-    assert_eq!(plans.len(), 1, "{:?}", loaded.diags);
-    plans.remove(0).plan
+    sample_plan(&text)
 }
 
 /// Feeds hand-written observations to the checkers, with times in milliseconds. The nodes are ready

@@ -91,12 +91,6 @@ impl DeadlineWindow {
         self.opened_ns
     }
 
-    /// The window's length in nanoseconds.
-    #[must_use]
-    pub const fn within_ns(&self) -> u64 {
-        self.within_ns
-    }
-
     /// The deadline, in nanoseconds of virtual time; 0 if the window has not opened.
     #[must_use]
     pub fn deadline_ns(&self) -> u64 {

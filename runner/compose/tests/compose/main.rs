@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chaosrun_compose::{
-    ComposeHost, ComposeOptions, ComposeSpan, ComposeTranslation, Declaration, DeclarationValue,
-    translate,
+    ComposeHost, ComposeOptions, ComposeScope, ComposeSpan, ComposeTranslation, Declaration,
+    DeclarationValue, translate,
 };
 
 /// Reads files from `overlay`, or else from disk.
@@ -38,6 +38,11 @@ impl ComposeHost for OverlayHost {
     }
 }
 
+const NEWEST: ComposeScope = ComposeScope {
+    model: u32::MAX,
+    commands: Vec::new(),
+};
+
 impl OverlayHost {
     /// Translates a file and checks that every span is a valid range of a Compose file.
     fn load(&mut self, file: &Path) -> ComposeTranslation {
@@ -46,6 +51,7 @@ impl OverlayHost {
                 files: vec![file.to_owned()],
                 ..Default::default()
             },
+            &NEWEST,
             self,
         );
         let mut pending = Vec::from_iter(&out.declarations);

@@ -138,7 +138,7 @@ fn options_override_the_environment_which_overrides_env_files() {
     std::fs::write(path(".env"), "\u{feff}COMPOSE_PROFILES='a'\r\n").unwrap();
     std::fs::write(path("other.env"), "COMPOSE_PROFILES=b").unwrap();
     let active = |options: &ComposeOptions, host: &mut OverlayHost| -> String {
-        translate(options, host)
+        translate(options, &crate::NEWEST, host)
             .declarations
             .iter()
             .filter(|d| d.key == "node")

@@ -3,8 +3,7 @@
 //! A fault of links or disks has an effect if the matching counters of the simulated hardware grow while it
 //! is active. Any other fault has one unless its node reports otherwise. Nothing here affects the run.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_vmm::disk::{DiskCounters, DiskFaultKind};
 use chaosrun_vmm::world::fabric::LinkCounters;

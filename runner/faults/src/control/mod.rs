@@ -17,8 +17,7 @@ use crate::control::nodes::NodeFaultStates;
 use crate::control::queue::FaultQueue;
 use crate::executor::init_requests::{InitFault, PendingRequest};
 use crate::resolver::plan_index::PlanIndex;
-use chaosrun_language::plan::ModelRule;
-use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::{ModelRule, Plan};
 
 /// The state that faults have put the nodes in, and the commands that are on their way to them.
 #[derive(Debug, Clone)]

@@ -5,14 +5,13 @@ use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_vmm::world::OperationCommand;
 use serde::{Deserialize, Serialize};
 
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::executor::init_requests::RequestPurpose;
 use crate::kinds::{
     ActionEffect, ClockEffect, ClockUndo, DiskEffect, DiskUndo, InterruptEffect, InterruptUndo,
     NetworkEffect, NetworkUndo, NodeEffect, NodeUndo, OperationFault,
 };
+use crate::{FaultExecutor, RequestSource};
 
 /// One effect of a fault, with all random parameters resolved. Recordings store it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -2,10 +2,9 @@
 
 use chaosrun_protocol::control::Action as GuestAction;
 
-use crate::RequestSource;
 use crate::executor::effect::ResolvedEffect;
 use crate::kinds::{NetworkEffect, NodeEffect};
-use crate::{ActiveFault, FaultExecutor};
+use crate::{ActiveFault, FaultExecutor, RequestSource};
 
 fn is_ended_by(fault: &ActiveFault, name: &str) -> bool {
     fault.source == name && !fault.undo.is_empty()

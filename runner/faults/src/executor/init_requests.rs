@@ -9,16 +9,13 @@ use std::collections::BTreeSet;
 use chaosrun_checkers::property::observation::InitObservation;
 use chaosrun_protocol::control::Action as GuestAction;
 
-use crate::Cue;
-use crate::RequestSource;
-use crate::ResolvedFault;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
 use crate::executor::membership::CleanReboot;
 use crate::executor::traps::INIT_HOLD_NS;
 use crate::kinds::{ClockEffect, ClockUndo, OperationFault};
-use crate::{FaultAction, FaultExecutor, FaultTransition};
+use crate::{Cue, FaultAction, FaultExecutor, FaultTransition, RequestSource, ResolvedFault};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_outcome::outcome::event::InjectedFault as FaultEvent;
 

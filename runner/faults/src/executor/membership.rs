@@ -5,10 +5,9 @@ use std::net::Ipv4Addr;
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::{MOVE_ADDRESSES, START_PROGRAMS, SYNC_DISKS};
 
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
+use crate::{FaultExecutor, RequestSource};
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::model::NicSpec;
 

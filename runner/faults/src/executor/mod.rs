@@ -143,8 +143,8 @@ impl<'p> FaultExecutor<'p> {
 
     fn follow_hints(&mut self, tape: &Tape) {
         self.has_bursts =
-            self.index.has_workloads() && (self.plan.faults.dense || tape.hints().bursts);
-        self.control.is_short = tape.hints().quiet_after_ns.is_some();
+            self.index.has_workloads() && (self.plan.faults.dense || tape.hints.bursts);
+        self.control.is_short = tape.hints.quiet_after_ns.is_some();
     }
 
     /// Counts a report from outside as a step of the log.

@@ -4,10 +4,8 @@ use chaosrun_checkers::property::observation::{InitObservation, ProcessExitStatu
 use chaosrun_language::scenario::vocab::Family;
 use serde_json::json;
 
-use crate::Cue;
-use crate::RequestSource;
 use crate::executor::membership::CleanReboot;
-use crate::{CommandResult, FaultExecutor};
+use crate::{CommandResult, Cue, FaultExecutor, RequestSource};
 
 /// The signal's number on Linux; see signal(7).
 const SIGKILL: i32 = 9;

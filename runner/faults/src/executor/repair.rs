@@ -4,9 +4,8 @@
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::{CHECK_DISKS, WATCH_HEALTH};
 
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
+use crate::{FaultExecutor, RequestSource};
 use chaosrun_checkers::property::observation::{InitObservation, ProcessExitStatus};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::model::RestartPolicy;

@@ -6,12 +6,10 @@
 use chaosrun_protocol::control::Action;
 use chaosrun_protocol::node::BIN;
 
-use crate::Cue;
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::ledger::COMPLETED_LAGS;
 use crate::control::queue::ScheduledEvent;
+use crate::{Cue, FaultExecutor, RequestSource};
 use chaosrun_language::plan::fault::WriteSurge;
 use chaosrun_language::plan::model::GuestSource;
 use chaosrun_language::scenario::vocab::Family;

@@ -2,10 +2,9 @@
 
 use chaosrun_protocol::setup::WRITE_BACK;
 
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::queue::ScheduledEvent;
 use crate::kinds::NodeEffect;
+use crate::{FaultExecutor, RequestSource};
 use chaosrun_language::plan::fault::CrashState;
 
 /// The power fails after this long even if init has not finished.

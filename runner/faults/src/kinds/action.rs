@@ -8,13 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::DrawContext;
 use super::process::run_request;
-use crate::CommandResult;
-use crate::FaultExecutor;
 use crate::control::NodeControl;
 use crate::executor::effect::ResolvedEffect;
-use crate::resolver::FaultResolver;
-use crate::resolver::PreparedFault;
 use crate::resolver::plan_index::PlanIndex;
+use crate::resolver::{FaultResolver, PreparedFault};
+use crate::{CommandResult, FaultExecutor};
 use chaosrun_language::plan::fault::{ActionMethod, ActionUse};
 
 /// Choices stay short enough to read in a finding.

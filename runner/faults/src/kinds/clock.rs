@@ -7,9 +7,8 @@ use super::{DrawContext, MS};
 use crate::control::NodeControl;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
 use crate::log_uniform_over;
-use crate::resolver::FaultResolver;
 use crate::resolver::details::{FaultDetail, signed};
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
 use chaosrun_language::plan::fault::ClockAction;
 use chaosrun_language::scenario::vocab::ClockKind;
 

@@ -5,15 +5,12 @@ use chaosrun_vmm::world::WorldCommand;
 use serde::{Deserialize, Serialize};
 
 use super::{DrawContext, MS};
-use crate::Cue;
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
-use crate::resolver::FaultResolver;
 use crate::resolver::details::FaultDetail;
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
+use crate::{Cue, FaultExecutor, RequestSource};
 use chaosrun_language::plan::fault::InterruptAction;
 use chaosrun_language::plan::model::{DurationRange, EventRate};
 use chaosrun_language::scenario::units::duration;
@@ -158,17 +155,19 @@ impl<'p> FaultExecutor<'p> {
                 None
             }
             InterruptEffect::Ticks { node, period_ns } => {
-                self.control.queue.add(
-                    at.saturating_add(period_ns),
-                    ScheduledEvent::SpuriousTimer {
-                        id,
-                        node,
-                        period_ns,
-                    },
-                );
+                self.schedule_spurious_timer(at, id, node, period_ns);
                 Some(UndoStep::Interrupt(InterruptUndo::Ticks { node }))
             }
         }
+    }
+
+    fn schedule_spurious_timer(&mut self, at: u64, id: u64, node: usize, period_ns: u64) {
+        let event = ScheduledEvent::SpuriousTimer {
+            id,
+            node,
+            period_ns,
+        };
+        self.control.queue.add(at.saturating_add(period_ns), event);
     }
 
     /// Makes the timer of a vCPU fire now.
@@ -196,14 +195,7 @@ impl<'p> FaultExecutor<'p> {
         if self.control.nodes.is_up(node) {
             self.cue(Cue::SpuriousTimer { source, node }, policy);
         }
-        self.control.queue.add(
-            at.saturating_add(period_ns),
-            ScheduledEvent::SpuriousTimer {
-                id,
-                node,
-                period_ns,
-            },
-        );
+        self.schedule_spurious_timer(at, id, node, period_ns);
     }
 }
 

@@ -4,8 +4,7 @@ use chaosrun_protocol::control::Action as GuestAction;
 
 use super::DrawContext;
 use crate::executor::effect::ResolvedEffect;
-use crate::resolver::FaultResolver;
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
 use chaosrun_language::plan::fault::MemoryAction;
 use chaosrun_language::scenario::vocab::MemoryKind;
 

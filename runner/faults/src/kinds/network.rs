@@ -5,13 +5,11 @@ use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
 use serde::{Deserialize, Serialize};
 
 use super::{DrawContext, MS, draw_partial_layout};
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
-use crate::resolver::FaultResolver;
-use crate::resolver::PreparedFault;
 use crate::resolver::details::{FaultDetail, range, ratio};
+use crate::resolver::{FaultResolver, PreparedFault};
+use crate::{FaultExecutor, RequestSource};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
 use chaosrun_language::plan::model::DurationRange;

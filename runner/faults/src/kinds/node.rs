@@ -5,14 +5,12 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 use serde::{Deserialize, Serialize};
 
 use super::DrawContext;
-use crate::FaultExecutor;
-use crate::RequestSource;
 use crate::control::NodeControl;
 use crate::control::queue::ScheduledEvent;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
-use crate::resolver::FaultResolver;
 use crate::resolver::details::{FaultDetail, ratio};
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
+use crate::{FaultExecutor, RequestSource};
 use chaosrun_language::plan::fault::{CrashState, NodeAction};
 use chaosrun_language::plan::workload::DRIVER_DISK;
 use chaosrun_language::scenario::units::duration;

@@ -9,9 +9,8 @@ use crate::FaultExecutor;
 use crate::control::NodeControl;
 use crate::executor::effect::{ResolvedEffect, UndoStep};
 use crate::executor::init_requests::RequestPurpose;
-use crate::resolver::FaultResolver;
 use crate::resolver::details::FaultDetail;
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::{
     ConnectionFilter, FaultTarget, InjectableError, OperationAction,

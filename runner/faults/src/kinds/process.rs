@@ -4,14 +4,10 @@ use std::path::Path;
 
 use chaosrun_protocol::control::Action as GuestAction;
 
-use super::DrawContext;
-use super::NodeEffect;
-use crate::Cue;
-use crate::FaultExecutor;
-use crate::RequestSource;
+use super::{DrawContext, NodeEffect};
 use crate::executor::effect::{ResolvedEffect, UndoStep};
-use crate::resolver::FaultResolver;
-use crate::resolver::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::resolver::{FaultResolver, FaultTraits, PreparedFault, TargetRequirement};
+use crate::{Cue, FaultExecutor, RequestSource};
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::ProcessAction;
 use chaosrun_language::plan::model::NodeSpec;

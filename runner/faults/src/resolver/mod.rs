@@ -15,10 +15,9 @@ use crate::executor::effect::ResolvedEffect;
 use crate::resolver::details::FaultDetail;
 use crate::resolver::plan_index::PlanIndex;
 use crate::resolver::streams::FaultStreams;
-use chaosrun_language::plan::ModelRule;
-use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::{FaultTarget, NodePick};
 use chaosrun_language::plan::model::DurationRange;
+use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_vmm::trace::CallEvent;
 
 /// A fault whose targets and random parameters have been resolved.

@@ -99,11 +99,9 @@ impl NearbyFaults {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
 
     use super::*;
-    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-    use chaosrun_language::scenario::{load_text, source::ScenarioSyntax};
+    use chaosrun_language::plan::sample_plan;
 
     #[test]
     fn replicas_may_name_their_guests_disks_and_peers_differently() {
@@ -114,8 +112,7 @@ mod tests {
             node east { guest b; disk e size="16MiB" filesystem=ext4 mount="/data" }
             node standby { guest c; disk w size="16MiB" filesystem=ext4 mount="/data" }
             faults { at "1s" { kill west }; variations p seed=7 failures=10 }; run duration="5s" }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let plan = sample_plan(text);
         assert_eq!(plan.replica_groups(), [0, 0, 2]);
         let mut all = (8..108).map(|seed| crate::PlanIndex::for_seed(&plan, seed));
         let swapped = all
@@ -133,8 +130,7 @@ mod tests {
             node standby { guest db { args "--follow" } }
             faults { at "1s" { pause n1 for="1s" }; at "3s" { kill n2 }; variations p seed=7 failures=10 }
             run duration="5s" }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let plan = sample_plan(text);
         assert_eq!(NearbyFaults::draw(&plan, 7), None);
         let all = Vec::from_iter((8..108).map(|seed| NearbyFaults::draw(&plan, seed).unwrap()));
         assert_eq!(BTreeSet::from_iter(all.iter().map(|it| &it.nodes)).len(), 6);

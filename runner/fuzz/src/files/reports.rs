@@ -4,8 +4,7 @@ use chaosrun_checkers::property::{cases_in_junit, cases_in_output};
 use chaosrun_judge::report::timeline::RunTimeline;
 use etherparse::PacketBuilder;
 
-use super::SEPARATOR;
-use super::split_parts;
+use super::{SEPARATOR, split_parts};
 
 /// Reads the input as JUnit XML and as a test runner's output.
 pub fn test_results(input: &[u8]) {

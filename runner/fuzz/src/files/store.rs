@@ -5,9 +5,7 @@ mod reply;
 
 use std::sync::LazyLock;
 
-use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
-use chaosrun_language::scenario::load_text;
-use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::plan::{Plan, sample_plan};
 use serde_json::json;
 
 use super::evidence::run_with_output;
@@ -19,8 +17,7 @@ static PLAN: LazyLock<Plan> = LazyLock::new(|| {
         workload key-value client="/bin/adapter"
         run duration="1s"
     }"#;
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "store.kdl", "".as_ref());
-    compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan
+    sample_plan(text)
 });
 
 /// Each part of the input is parsed as a reply, and sent as a guest's line.

@@ -7,8 +7,7 @@ use serde::Serialize;
 
 use super::github::{code, escape, fenced, paragraph};
 use super::terminal::{self, TerminalStyle};
-use crate::outcome::finding::ANOMALY;
-use crate::outcome::finding::{Finding, PROGRAM_OUTPUT};
+use crate::outcome::finding::{ANOMALY, Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
@@ -161,15 +160,9 @@ impl<'a> TriageReport<'a> {
         })
     }
 
-    /// Renders the bug report as Markdown, without what only the plan can tell.
-    #[must_use]
-    pub fn markdown(&self) -> String {
-        self.markdown_with(&TriageContext::default())
-    }
-
     /// Renders the bug report as Markdown.
     #[must_use]
-    pub fn markdown_with(&self, context: &TriageContext) -> String {
+    pub fn markdown(&self, context: &TriageContext) -> String {
         let title = match &*context.system {
             "" => self.title(),
             system => format!(

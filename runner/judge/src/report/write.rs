@@ -91,7 +91,7 @@ pub fn write_all(
     // Write the HTML page last, so that its failure cannot cost the machine-readable reports.
     if let Some(path) = &targets.html {
         let dir = path.parent().unwrap_or(Path::new(""));
-        write_atomically(path, |out| html::write(document, dir, out))?;
+        write_atomically(path, |out| html::write(document, dir, &|_| None, out))?;
     }
     Ok(())
 }

@@ -31,7 +31,6 @@ pub struct CargoPackage {
 
 /// The container image that a guest names.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ImageRequest<'a> {
     /// The guest's name.
     pub guest: &'a str,

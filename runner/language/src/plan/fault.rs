@@ -90,7 +90,6 @@ pub struct FaultPlan {
 
 /// The variations of a failure's faults: on other replicas, and at nearby times and calls.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct FaultVariations {
     /// The property that failed.
     pub property: String,

@@ -53,7 +53,6 @@ pub enum ToleratedAnomaly {
 
 /// A model with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct HistoryCheck {
     /// The model.
     pub model: CheckedModel,

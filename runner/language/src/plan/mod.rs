@@ -36,12 +36,11 @@ use serde::{Deserialize, Serialize};
 use crate::scenario::diag::Diags;
 use crate::scenario::source::SourceMap;
 use crate::scenario::vocab::NEWEST_MODEL;
-use crate::scenario::{LoadedFile, Scenario};
+use crate::scenario::{LoadedFile, Scenario, load_text, source::ScenarioSyntax};
 
 pub use artifacts::{ArtifactResolver, NameOnlyResolver};
 pub use chaosrun_model::ModelRule;
-pub use lower::default_explore;
-pub use lower::{PatternDoubt, pattern_doubt};
+pub use lower::{PatternDoubt, compile_with_model, default_explore, pattern_doubt};
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
 pub use role::NodeRole;
@@ -104,17 +103,13 @@ pub fn compile(
     compile_with_model(scenario, sources, files, diags, NEWEST_MODEL)
 }
 
-/// Like [`compile`], with the machine model to use if the scenario pins none. To compare a scenario
-/// with a stored plan, pass that plan's model, because models lower some keys differently.
+/// The plan of a valid KDL scenario whose files need not exist, for tests and fuzz targets.
 #[must_use]
-pub fn compile_with_model(
-    scenario: &Scenario,
-    sources: &SourceMap,
-    files: &dyn ArtifactResolver,
-    diags: &mut Diags,
-    default_model: u32,
-) -> CompiledPlan {
-    lower::lower(scenario, sources, files, diags, default_model)
+pub fn sample_plan(text: &str) -> Plan {
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "sample.kdl", ".".as_ref());
+    let mut plans = compile_all(&mut loaded, &NameOnlyResolver);
+    assert_eq!(plans.len(), 1, "{:?}", loaded.diags);
+    plans.remove(0).plan
 }
 
 /// Compiles every scenario of a loaded file. Returns no plans if `loaded.diags` has errors

@@ -234,10 +234,7 @@ fn escaped_len(text: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::scenario::load_text;
-    use crate::scenario::source::ScenarioSyntax;
-    use std::path::Path;
+    use crate::plan::sample_plan;
 
     /// Expands `text` on n2, one of three nodes that run `db`. The cluster also has a client and a
     /// node without a network.
@@ -250,9 +247,7 @@ mod tests {
             node "client" { guest "client"; network "lan" }
             node "n" replicas=3 { guest "db"; network "lan" }
         }"#;
-        let mut loaded = load_text(scenario, ScenarioSyntax::Kdl, "cast.kdl", Path::new(""));
-        let compiled = compile_all(&mut loaded, &NameOnlyResolver);
-        let nodes = &compiled[0].plan.nodes;
+        let nodes = &sample_plan(scenario).nodes;
         let n2 = nodes.iter().position(|node| node.name == "n2").unwrap();
         PlaceholderExpander::new(nodes).expand(text, n2, Some("db"))
     }

@@ -8,19 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
-use super::LoadedFile;
 use super::block::{BlockField, FieldValue, ScenarioBlock};
-use super::codes;
 use super::diag::Diag;
 use super::source::{SourceMap, Span, Spanned};
 use super::vocab::ValueType;
+use super::{LoadedFile, codes};
 
 /// The maximum number of symbolic links that Linux follows in one path.
 const MAX_LINKS: usize = 40;
 
 /// One access to the host that a scenario requires.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum HostAccess {
     /// A `build` command runs in the shell.
     Command(String),

@@ -11,16 +11,6 @@ pub struct DiagCode {
     pub explain: &'static str,
 }
 
-/// Looks up a code by its identifier, with or without the prefix.
-#[must_use]
-pub fn find(id: &str) -> Option<&'static DiagCode> {
-    ALL.iter().copied().find(|c| {
-        c.id == id
-            || c.id.rsplit("::").next() == Some(id)
-            || c.id.strip_prefix("chaosrun::") == Some(id)
-    })
-}
-
 macro_rules! codes {
     ($($name:ident = $id:literal, $title:literal, $explain:literal;)*) => {
         $(
@@ -389,10 +379,6 @@ mod tests {
                 code.explain.len() > 60,
                 "{} needs a longer explanation",
                 code.id
-            );
-            assert!(
-                find(code.id).is_some()
-                    && find(code.id.rsplit("::").next().unwrap_or_default()).is_some()
             );
         }
     }

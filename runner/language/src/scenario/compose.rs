@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chaosrun_compose::{
     ComposeHost, ComposeOptions, ComposeScope, ComposeSpan, Declaration, DeclarationValue,
-    translate_in,
+    translate,
 };
 use chaosrun_model::ModelRule;
 
@@ -166,7 +166,7 @@ impl ComposeLoader<'_> {
             model: self.outer.model.unwrap_or(self.outer.default_model),
             commands: self.outer.commands.clone(),
         };
-        let translation = translate_in(options, &scope, self);
+        let translation = translate(options, &scope, self);
         let has_errors = translation.problems.iter().any(|problem| problem.is_error);
         for problem in translation.problems {
             let diag = match problem.is_error {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::access::{HostAccess, ScenarioDir, host_access};
 use super::block::{BlockField, FieldValue, ScenarioBlock, merge};
-use super::codes;
 use super::compose::{ComposeLoader, OuterSettings};
 use super::diag::{Diag, Diags};
 use super::source::{self, ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, is_compose};
@@ -14,7 +13,7 @@ use super::suggest::did_you_mean;
 use super::tree::{RawValue, TreeEntry};
 use super::validate::BlockValidator;
 use super::vocab::{NEWEST_MODEL, ROOT, TOLERATES};
-use super::{kdl, matrix, toml, verbatim};
+use super::{codes, kdl, matrix, toml, verbatim};
 
 /// The maximum nesting depth of includes.
 const MAX_INCLUDE_DEPTH: usize = 16;
@@ -65,23 +64,9 @@ pub fn load(path: &Path) -> LoadedFile {
     load_with_model(path, false, false, NEWEST_MODEL)
 }
 
-/// Like [`load`], for a file found by scanning a directory. A file without a scenario name is a
-/// fragment, not an error.
-#[must_use]
-pub fn load_found(path: &Path) -> LoadedFile {
-    load_with_model(path, true, false, NEWEST_MODEL)
-}
-
-/// Like [`load`] or, with `may_be_fragment`, [`load_found`], for an untrusted scenario. No file
-/// outside its directory is read. Each [`HostAccess`] is an error and leaves no scenario to
-/// compile.
-#[must_use]
-pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
-    load_with_model(path, may_be_fragment, true, NEWEST_MODEL)
-}
-
-/// Any of the loaders above, for a scenario whose default machine model is `model`. Compose files are
-/// translated for that model.
+/// Like [`load`], for a scenario whose default machine model is `model`. With `may_be_fragment`, a file
+/// without a scenario name is no error. If it `is_confined`, no file outside its directory is read, and each
+/// [`HostAccess`] is an error that leaves no scenario to compile.
 #[must_use]
 pub fn load_with_model(
     path: &Path,

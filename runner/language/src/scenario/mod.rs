@@ -32,7 +32,5 @@ mod verbatim;
 pub mod vocab;
 pub mod wording;
 
-pub use load::{
-    LoadedFile, Scenario, load, load_confined, load_derived, load_found, load_text, load_with_model,
-};
+pub use load::{LoadedFile, Scenario, load, load_derived, load_text, load_with_model};
 pub use wording::{describe, example_value};

@@ -84,15 +84,6 @@ impl ScenarioSyntax {
             _ => None,
         }
     }
-
-    /// The display name of the syntax.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Kdl => "KDL",
-            Self::Toml => "TOML",
-        }
-    }
 }
 
 /// One source file of a scenario.

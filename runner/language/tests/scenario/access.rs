@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use chaosrun_language::scenario::access::{HostAccess, host_access};
-use chaosrun_language::scenario::{codes, load, load_confined};
+use chaosrun_language::scenario::{codes, load, load_with_model, vocab::NEWEST_MODEL};
 
 /// A temporary directory `project` that contains symbolic links, with one file next to it.
 struct LinkedProject {
@@ -49,7 +49,7 @@ impl LinkedProject {
         let loaded = load(&path);
         assert!(loaded.diags.is_empty(), "{body}: {:?}", loaded.diags);
         let found: Vec<_> = host_access(&loaded).into_iter().map(|a| a.value).collect();
-        let confined = load_confined(&path, false);
+        let confined = load_with_model(&path, false, true, NEWEST_MODEL);
         assert_eq!(confined.scenarios.is_empty(), !found.is_empty(), "{body}");
         let diags = confined.diags.into_sorted();
         assert_eq!(diags.len(), found.len(), "{body}: {diags:?}");
@@ -146,7 +146,7 @@ fn commands_and_crates_are_listed_also_from_included_files() {
 fn a_confined_scenario_reads_no_file_outside() {
     let project = LinkedProject::new();
     let has_outer_text = |path: &Path| {
-        let confined = load_confined(path, true);
+        let confined = load_with_model(path, true, true, NEWEST_MODEL);
         assert!(confined.diags.any(|diag| diag.code == codes::HOST_ACCESS));
         confined
             .sources

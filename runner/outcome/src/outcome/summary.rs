@@ -208,6 +208,26 @@ pub struct StrategySummary {
     pub failed: u64,
 }
 
+impl StrategySummary {
+    /// Counts one branch.
+    pub fn add(&mut self, instructions: u64, new: u64, failed: bool) {
+        self.merge(Self {
+            branches: 1,
+            instructions,
+            new,
+            failed: failed.into(),
+        });
+    }
+
+    /// Adds the totals of other branches.
+    pub fn merge(&mut self, other: Self) {
+        self.branches += other.branches;
+        self.instructions = self.instructions.saturating_add(other.instructions);
+        self.new += other.new;
+        self.failed += other.failed;
+    }
+}
+
 /// The results of one search round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -18,16 +18,6 @@ pub const MAX_BLOCK_BYTES: usize = 64 * 1024;
 /// Maximum number of lines of a text block in a report.
 pub const MAX_BLOCK_LINES: usize = 400;
 
-/// Decodes up to `max_bytes` bytes, replacing invalid UTF-8 with U+FFFD and noting any truncation.
-pub fn lossy(bytes: &[u8], max_bytes: usize) -> String {
-    let shown = &bytes[..bytes.len().min(max_bytes)];
-    let mut text = String::from_utf8_lossy(shown).into_owned();
-    if shown.len() < bytes.len() {
-        text.push_str(&format!("… ({} more bytes)", bytes.len() - shown.len()));
-    }
-    text
-}
-
 /// Sanitizes `text` into one line, truncated after `max_chars` characters.
 ///
 /// Terminal escape sequences are removed, line breaks become `⏎`, tabs become spaces, and every
@@ -109,12 +99,7 @@ fn push_visible(safe: &mut String, character: char) -> usize {
     1
 }
 
-/// Whether `character` is invisible or changes how text is displayed: controls, line and paragraph
-/// separators, bidi overrides, zero-width marks, and the two noncharacters that XML 1.0 §2.2
-/// forbids.
-pub fn is_hidden(character: char) -> bool {
-    chaosrun_language::scenario::print::is_hidden(character)
-}
+pub use chaosrun_language::scenario::print::is_hidden;
 
 /// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM and APC strings).
 /// Stops once the result exceeds `max_chars` characters.
@@ -249,12 +234,6 @@ mod tests {
     fn a_huge_line_is_cut_with_a_mark() {
         let cut = line(&"x".repeat(10_000_000), 10);
         assert_eq!(cut, "xxxxxxxxxx…");
-    }
-
-    #[test]
-    fn invalid_utf8_is_replaced_and_the_cut_is_counted() {
-        assert_eq!(lossy(b"a\xffb", 64), "a\u{fffd}b");
-        assert_eq!(lossy(&[b'a'; 100], 4), "aaaa… (96 more bytes)");
     }
 
     #[test]

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// The operations that ended in each of a run's intervals.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ClientTraffic {
     /// The length of each interval. The first begins at power-on.
     pub interval_ns: u64,
@@ -15,7 +14,6 @@ pub struct ClientTraffic {
 
 /// The operations that ended in one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TrafficInterval {
     /// Those that succeeded.
     pub ok: u64,

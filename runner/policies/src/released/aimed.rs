@@ -132,14 +132,11 @@ impl AimedFaults {
     ) {
         match self.traps.take(id) {
             Some(TrapPurpose::Probe { attempt, repeats }) => {
-                if self.inject_probe(at, call, attempt, repeats, cx) {
-                    let repeats = repeats + 1;
-                    self.arm_trap(
-                        &[call.node],
-                        trap.clone(),
-                        TrapPurpose::Probe { attempt, repeats },
-                        cx,
-                    );
+                let is_repeated = self.inject_probe(at, call, attempt, repeats, cx);
+                let repeats = repeats + 1;
+                let purpose = TrapPurpose::Probe { attempt, repeats };
+                if is_repeated {
+                    self.arm_trap(&[call.node], trap.clone(), purpose, cx);
                 }
             }
             Some(TrapPurpose::Sequence) => self.inject_sequence_step(at, call, cx),

@@ -14,7 +14,7 @@ use chaosrun_faults::FaultCost;
 use chaosrun_language::plan::fault::{FaultEffect, FaultSpec};
 
 use crate::schedule::ScheduleTimer;
-use crate::{FaultPolicy, GuestOutput, PolicyContext, PolicyEvent, TapePolicy, Timers, is_crash};
+use crate::{FaultPolicy, GuestOutput, PolicyContext, PolicyEvent, Timers, is_crash};
 
 /// The stream of all random decisions about ambushes.
 pub(super) const STREAM: &str = "storm/ambushes";
@@ -166,9 +166,9 @@ impl Ambushes {
             && !self.exempt.iter().flatten().any(|spared| *spared == node)
             && silence > RARE_NS / 8
             && !cx.pending_crashes(now, node).is_empty()
-            && cx.schedule.random.stream(STREAM).below(2 * RARE_NS) < silence.min(RARE_NS)
+            && cx.stream(STREAM).below(2 * RARE_NS) < silence.min(RARE_NS)
         {
-            let delay = cx.schedule.random.stream(STREAM).range(0, MAX_DELAY_NS);
+            let delay = cx.stream(STREAM).range(0, MAX_DELAY_NS);
             self.schedule_ambush_crash(now.saturating_add(delay), node, cx);
         }
     }
@@ -177,33 +177,24 @@ impl Ambushes {
     fn arm_ambush(&mut self, now: u64, cx: &mut PolicyContext<'_, '_>) {
         self.timers.cancel(|_| true, cx.executor);
         self.trigger = None;
-        if !cx.schedule.random.tape.ambushes_enabled() {
+        if !cx.schedule.random.tape.hints.ambushes {
             return;
         }
         self.crashes_left = MAX_CRASHES;
-        self.exempt = (cx.schedule.random.stream(STREAM).below(4) > 0).then(Vec::new);
+        self.exempt = (cx.stream(STREAM).below(4) > 0).then(Vec::new);
         self.choose_ambush_trigger(7, cx);
         let nodes = 0..cx.plan.nodes.len();
         let eligible: Vec<usize> = nodes
             .filter(|node| !cx.pending_crashes(now, *node).is_empty())
             .collect();
-        if let Some(&node) = eligible.get(
-            cx.schedule
-                .random
-                .stream(STREAM)
-                .below(eligible.len() as u64) as usize,
-        ) {
+        if let Some(&node) = eligible.get(cx.stream(STREAM).below(eligible.len() as u64) as usize) {
             self.timers.set(
                 now.saturating_add(TRIGGER_TIMEOUT_NS),
                 AmbushTimer::Crash(node),
                 cx.executor,
             );
         }
-        let interval = cx
-            .schedule
-            .random
-            .stream(STREAM)
-            .range(INTERVAL_NS.0, INTERVAL_NS.1);
+        let interval = cx.stream(STREAM).range(INTERVAL_NS.0, INTERVAL_NS.1);
         self.timers
             .set(now.saturating_add(interval), AmbushTimer::Arm, cx.executor);
     }
@@ -212,7 +203,7 @@ impl Ambushes {
     /// disk, and otherwise rare activity.
     fn choose_ambush_trigger(&mut self, writes: u64, cx: &mut PolicyContext<'_, '_>) {
         let has_disks = cx.plan.nodes.iter().any(|node| !node.disks.is_empty());
-        let stream = cx.schedule.random.stream(STREAM);
+        let stream = cx.stream(STREAM);
         self.trigger = Some(match has_disks && stream.below(8) < writes {
             true => AmbushTrigger::Writes {
                 samples: stream.below(MAX_SAMPLES),
@@ -232,12 +223,9 @@ impl Ambushes {
     /// Brings one scheduled crash forward to `at` and aims it at `node`.
     fn inject_ambush_crash(&mut self, at: u64, node: usize, cx: &mut PolicyContext<'_, '_>) {
         let candidates = cx.pending_crashes(at, node);
-        if let Some(&item) = candidates.get(
-            cx.schedule
-                .random
-                .stream(STREAM)
-                .below(candidates.len() as u64) as usize,
-        ) {
+        if let Some(&item) =
+            candidates.get(cx.stream(STREAM).below(candidates.len() as u64) as usize)
+        {
             self.crashes_left -= 1;
             cx.schedule.bias.ambush = Some(AmbushAim {
                 victim: node,

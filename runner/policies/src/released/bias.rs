@@ -50,7 +50,7 @@ impl ScheduleBias {
         {
             return range.min_ns;
         }
-        let shortens = random.tape.storms_enabled() || self.ambush.is_some();
+        let shortens = random.tape.hints.storms || self.ambush.is_some();
         if !shortens || random.stream(storm::STREAM).below(3) == 0 {
             return drawn;
         }
@@ -60,11 +60,11 @@ impl ScheduleBias {
 
 impl PolicyContext<'_, '_> {
     pub(crate) fn is_dense(&self) -> bool {
-        self.plan.faults.dense || self.schedule.random.tape.hints().dense
+        self.plan.faults.dense || self.schedule.random.tape.hints.dense
     }
 
     pub(crate) fn varies(&self) -> bool {
-        self.plan.faults.vary || self.schedule.random.tape.hints().vary
+        self.plan.faults.vary || self.schedule.random.tape.hints.vary
     }
 
     /// Whether the scheduled faults only serve as permits.
@@ -80,13 +80,13 @@ impl PolicyContext<'_, '_> {
             && !self.executor.nodes().accepts_requests(0);
         let is_disruption = kinds.iter().all(|kind| kind.family() != Family::Action);
         is_probe_booting
-            || (self.schedule.random.tape.hints().calm || self.is_dense()) && is_disruption
+            || (self.schedule.random.tape.hints.calm || self.is_dense()) && is_disruption
             || self.is_replaced_by_sequences(kinds)
     }
 
     /// Whether sequences take the place of a repeating source of these kinds of faults.
     fn is_replaced_by_sequences(&self, kinds: &[FaultKind]) -> bool {
-        self.schedule.random.tape.hints().sequences
+        self.schedule.random.tape.hints.sequences
             && kinds
                 .iter()
                 .any(|kind| *kind == PARTITION || is_crash(*kind))

@@ -17,12 +17,8 @@ mod steps;
 mod timeouts;
 
 use crate::PolicyContext;
-use crate::released::aimed::AimTimer;
-use crate::released::aimed::AimedFaults;
-use crate::released::aimed::TrapPurpose;
-use chaosrun_faults::FaultExecutor;
-use chaosrun_faults::WARM_UP_NS;
-use chaosrun_faults::mounted_disk;
+use crate::released::aimed::{AimTimer, AimedFaults, TrapPurpose};
+use chaosrun_faults::{FaultExecutor, WARM_UP_NS, mounted_disk};
 use chaosrun_language::plan::Plan;
 use std::collections::BTreeSet;
 
@@ -305,7 +301,7 @@ impl AimedFaults {
             return;
         }
         self.disarm_dense_traps(cx);
-        if cx.schedule.random.tape.hints().lag {
+        if cx.schedule.random.tape.hints.lag {
             return self.begin_long_lag(at, cx);
         }
         if let Some(planned) = self.dense.planned.pop() {
@@ -320,7 +316,7 @@ impl AimedFaults {
             return;
         };
         let sequences = dense_style(cx).sequences;
-        if cx.schedule.random.stream(SEQUENCE).below(8) < sequences
+        if cx.stream(SEQUENCE).below(8) < sequences
             && !self.dense.sites.is_empty()
             && self.allows_sequences(at, cx)
         {
@@ -333,10 +329,7 @@ impl AimedFaults {
     fn aim(&mut self, at: u64, step: DenseStep, cx: &mut PolicyContext<'_, '_>) {
         let mut sites = match cx.schedule.index.is_stack {
             true => self.stack_sites(at, step, cx),
-            false => self
-                .dense
-                .sites
-                .ranked(step, cx.schedule.random.stream(SEQUENCE)),
+            false => self.dense.sites.ranked(step, cx.stream(SEQUENCE)),
         };
         sites.reverse();
         self.dense.phase = DensePhase::Aiming {
@@ -405,11 +398,7 @@ impl AimedFaults {
             return true;
         }
         // Among all nodes, the first to make the call tends to be the leader.
-        let drawn = cx
-            .schedule
-            .random
-            .stream(SEQUENCE)
-            .below(2 * callers.len() as u64) as usize;
+        let drawn = cx.stream(SEQUENCE).below(2 * callers.len() as u64) as usize;
         let holder = callers
             .iter()
             .find(|node| drawn == callers.len() && cx.schedule.roles.holders().contains(node));
@@ -435,11 +424,7 @@ impl AimedFaults {
                 .copied()
                 .filter(|node| !cx.executor.nodes().is_booting(*node)),
         );
-        let drawn = cx
-            .schedule
-            .random
-            .stream(SEQUENCE)
-            .below(targets.len() as u64);
+        let drawn = cx.stream(SEQUENCE).below(targets.len() as u64);
         cx.schedule.victim = targets.get(drawn as usize).copied();
         let strike = cx.schedule.victim.and_then(|node| {
             self.inject_dense_fault(at, PlannedStrike::drawn(step, node), None, cx)
@@ -497,7 +482,7 @@ impl AimedFaults {
         cx.executor.count_site(event.call.site);
         self.dense.phase = DensePhase::Striking(strike);
         let follow_ups = dense_style(cx).follow_ups;
-        if is_first && cx.schedule.random.stream(SEQUENCE).below(8) < follow_ups {
+        if is_first && cx.stream(SEQUENCE).below(8) < follow_ups {
             self.dense.follow_up = second.map_or(FollowUp::None, FollowUp::Wanted);
             self.dense.overlapped_crash_ns = None;
         }
@@ -578,10 +563,7 @@ impl AimedFaults {
                     return;
                 }
                 let targets = self.step_targets(at, step, cx);
-                let sites = self
-                    .dense
-                    .sites
-                    .ranked(step, cx.schedule.random.stream(SEQUENCE));
+                let sites = self.dense.sites.ranked(step, cx.stream(SEQUENCE));
                 for site in sites
                     .iter()
                     .filter(|it| !it.is_routine)
@@ -593,7 +575,7 @@ impl AimedFaults {
             }
             FollowUp::Armed(step) => {
                 if let Some(node) = newcomer
-                    && cx.schedule.random.stream(SEQUENCE).below(NEW_SITE_ODDS) == 0
+                    && cx.stream(SEQUENCE).below(NEW_SITE_ODDS) == 0
                     && self.step_targets(at, step, cx).contains(&node)
                 {
                     self.arm_trap(&[node], CallTrap::default(), TrapPurpose::Dense(step), cx);

@@ -38,7 +38,7 @@ impl FaultPolicy for VariedEnvironment {
             // A recording from which the run takes over later has drawn its own.
             PolicyEvent::Start => cx.varies() && cx.now == 0,
             PolicyEvent::Fork { previous, .. } => {
-                cx.varies() && !cx.plan.faults.vary && !previous.hints().vary
+                cx.varies() && !cx.plan.faults.vary && !previous.hints.vary
             }
             PolicyEvent::Timer(id) if self.timers.take(id, cx.executor).is_some() => {
                 return self.draw_environment(cx.now, cx);
@@ -66,8 +66,8 @@ impl VariedEnvironment {
         for node in cx.schedule.index.node_set(set) {
             cx.schedule.victim = Some(node);
             // Most clusters have the same disks in all nodes.
-            if disk_ns == 0 || cx.schedule.random.stream(ENVIRONMENT).below(4) == 0 {
-                disk_ns = log_uniform_over(cx.schedule.random.stream(ENVIRONMENT), 50, 50_000) * US;
+            if disk_ns == 0 || cx.stream(ENVIRONMENT).below(4) == 0 {
+                disk_ns = log_uniform_over(cx.stream(ENVIRONMENT), 50, 50_000) * US;
             }
             for disk in plan.nodes[node]
                 .disks
@@ -86,8 +86,8 @@ impl VariedEnvironment {
                 self.add_to_environment(FaultEffect::Disk(DiskAction::DiskSlow { disks, by }), cx);
             }
             self.draw_promised_drift(set, cx);
-            if cx.schedule.random.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
-                let to = Chance::new(1, 1 << cx.schedule.random.stream(ENVIRONMENT).range(1, 3));
+            if cx.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
+                let to = Chance::new(1, 1 << cx.stream(ENVIRONMENT).range(1, 3));
                 self.add_to_environment(
                     FaultEffect::Node(NodeAction::Throttle {
                         target: one_of(set),
@@ -138,7 +138,7 @@ impl VariedEnvironment {
             .filter_map(|generator| generator.sizes.as_ref());
         if let Some(most_ppb @ 1..) = sizes.map(|sizes| sizes.drift_ppb.cast_signed()).max()
             && let Some(&by_ppb) =
-                [-most_ppb, most_ppb].get(cx.schedule.random.stream(ENVIRONMENT).below(3) as usize)
+                [-most_ppb, most_ppb].get(cx.stream(ENVIRONMENT).below(3) as usize)
         {
             let drift = ClockAction::ClockDrift {
                 target: one_of(set),
@@ -149,7 +149,7 @@ impl VariedEnvironment {
     }
 
     fn draw_added_latency_ns(&mut self, cx: &mut PolicyContext<'_, '_>) -> Option<u64> {
-        let has_sequences = cx.schedule.random.tape.hints().sequences
+        let has_sequences = cx.schedule.random.tape.hints.sequences
             || cx.is_dense() && dense_style(cx).sequences > 0;
         let has_slow_links = has_sequences
             && cx.plan.has(ModelRule::SlowSequenceLinks)
@@ -159,7 +159,7 @@ impl VariedEnvironment {
                 .node_set(cx.schedule.index.system_nodes())
                 .len()
                 > 2;
-        let stream = cx.schedule.random.stream(ENVIRONMENT);
+        let stream = cx.stream(ENVIRONMENT);
         let (least_us, most_us) = ADDED_LATENCY_US;
         if has_slow_links {
             return Some(stream.range(SLOW_LINK_US, most_us) * US);

@@ -6,8 +6,7 @@
 use crate::PolicyContext;
 use crate::released::aimed::AimedFaults;
 use chaosrun_chance::Chance;
-use chaosrun_faults::mounted_disk;
-use chaosrun_faults::one_of;
+use chaosrun_faults::{mounted_disk, one_of};
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 
 use super::PROBE;

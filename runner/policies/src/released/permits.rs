@@ -3,22 +3,17 @@
 //! A failure is only a bug under faults that the scenario says the system tolerates. So each such fault is
 //! one that a `random`, `every` or `between` block could have injected, or a milder form of it.
 
-use crate::PolicyContext;
-use crate::is_crash;
 use crate::released::aimed::AimedFaults;
 use crate::released::dense::are_servers_back;
 use crate::schedule::ScheduleTimer;
-use chaosrun_faults::FaultCost;
-use chaosrun_faults::draw_partial_layout;
-use chaosrun_faults::log_uniform_over;
-use chaosrun_faults::one_of;
-use chaosrun_language::plan::ModelRule;
-use chaosrun_language::plan::Plan;
+use crate::{PolicyContext, is_crash};
+use chaosrun_faults::{FaultCost, draw_partial_layout, log_uniform_over, one_of};
 use chaosrun_language::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTarget, FaultTrigger, NetworkAction, NodeAction,
     NodePick, PartitionLayout, ProcessAction, ScheduledFaults, Upgrade,
 };
 use chaosrun_language::plan::model::DurationRange;
+use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_language::scenario::vocab::{
     DiskKind, Family, FaultKind, NetworkKind, NodeKind, OperationFaultKind,
 };
@@ -381,7 +376,7 @@ impl AimedFaults {
                     let partial = self
                         .dense
                         .wants_partial_partition()
-                        .then(|| draw_partial_layout(cx.schedule.random.stream(name), set, count));
+                        .then(|| draw_partial_layout(cx.stream(name), set, count));
                     *split = partial.flatten().unwrap_or(PartitionLayout::Isolate {
                         target: one_of(set),
                         among,
@@ -406,11 +401,10 @@ impl AimedFaults {
             let DurationRange { min_ns, max_ns } = permit.duration;
             let least_ns = min_ns.max(1_000_000).min(max_ns);
             let is_brief = restarts_at_once(cx.plan)
-                || cx.is_dense()
-                    && cx.schedule.random.stream(name).below(LONGER_DOWNTIME_ODDS) != 0;
+                || cx.is_dense() && cx.stream(name).below(LONGER_DOWNTIME_ODDS) != 0;
             let ns = match is_brief {
                 true => least_ns,
-                false => log_uniform_over(cx.schedule.random.stream(name), least_ns, max_ns),
+                false => log_uniform_over(cx.stream(name), least_ns, max_ns),
             };
             *restart_after = Some((ns, ns).into());
         }

@@ -2,18 +2,14 @@
 //!
 //! The search only counts its attempts at each site. This module decides which fault an attempt is.
 
-use crate::PolicyContext;
-use crate::is_crash;
-use crate::released::aimed::AimedFaults;
-use crate::released::aimed::TrapPurpose;
+use crate::released::aimed::{AimedFaults, TrapPurpose};
 use crate::schedule::hold;
-use chaosrun_faults::log_uniform_over;
-use chaosrun_faults::one_of;
+use crate::{PolicyContext, TapePolicy, is_crash};
+use chaosrun_faults::{log_uniform_over, one_of};
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase, CallTrap};
 
 use super::crash_states::crashes_of_attempt;
 use super::permits::{FaultPermit, PermitSource};
-use crate::TapePolicy;
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::{
     ConnectionFilter, FaultEffect, FaultSpec, InjectableError, NodeAction, NodePick,
@@ -300,7 +296,7 @@ impl AimedFaults {
         };
         let is_flush = matches!(event.phase, CallPhase::Flush(_));
         let state = match is_flush && repeats > 0 {
-            true => cx.schedule.random.stream(PROBE).any(),
+            true => cx.stream(PROBE).any(),
             false => u64::from(attempt) / faults.len() as u64,
         };
         self.set_crash_state(&mut fault, event, state, cx);
@@ -343,7 +339,7 @@ impl AimedFaults {
                 return Some(hold(name, ns));
             }
             SiteFault::Hold(max_ns) => {
-                let stream = cx.schedule.random.stream(name);
+                let stream = cx.stream(name);
                 let timeout = TIMEOUTS_MS[stream.below(TIMEOUTS_MS.len() as u64) as usize];
                 let near_timeout =
                     Some(timeout * MS / 100 * stream.range(85, 115)).filter(|ns| *ns <= max_ns);

@@ -7,11 +7,8 @@
 //! A system that never commits anything has nothing to lose. So most sequences wait for a crashed node, most
 //! runs leave out the scenario's other random outages, and the system rests between sequences.
 
-use crate::PolicyContext;
-use crate::is_crash;
-use crate::released::aimed::AimTimer;
-use crate::released::aimed::AimedFaults;
-use crate::released::aimed::TrapPurpose;
+use crate::released::aimed::{AimTimer, AimedFaults, TrapPurpose};
+use crate::{PolicyContext, is_crash};
 use chaosrun_faults::log_uniform_over;
 use chaosrun_vmm::tape::{Tape, fault_stream};
 use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap};
@@ -103,8 +100,8 @@ impl AimedFaults {
         cx: &mut PolicyContext<'_, '_>,
     ) {
         self.timers.cancel_first(AimTimer::Sequence, cx.executor);
-        if cx.schedule.random.tape.hints().sequences || self.dense.is_in_sequence() {
-            let wait = log_uniform_over(cx.schedule.random.stream(SEQUENCE), min_ns, max_ns);
+        if cx.schedule.random.tape.hints.sequences || self.dense.is_in_sequence() {
+            let wait = log_uniform_over(cx.stream(SEQUENCE), min_ns, max_ns);
             self.timers.set(now + wait, AimTimer::Sequence, cx.executor);
         }
     }
@@ -154,7 +151,7 @@ impl AimedFaults {
             return self.set_sequence_timer(at, REST_NS, cx);
         }
         if self.sequence.steps_left == 0 {
-            let stream = cx.schedule.random.stream(SEQUENCE);
+            let stream = cx.stream(SEQUENCE);
             self.sequence = SequenceState {
                 steps_left: stream.range(1, MAX_STEPS),
                 max_calls_later: MAX_CALLS_LATER[stream.below(3) as usize],
@@ -167,8 +164,7 @@ impl AimedFaults {
             }
         }
         self.sequence.cue = None;
-        self.sequence.cue_position =
-            log_uniform_over(cx.schedule.random.stream(SEQUENCE), 2, MAX_CUE_POSITION) - 2;
+        self.sequence.cue_position = log_uniform_over(cx.stream(SEQUENCE), 2, MAX_CUE_POSITION) - 2;
         self.arm_sequence_step(at, &nodes, cx);
     }
 
@@ -238,12 +234,7 @@ impl AimedFaults {
                 > 1;
         let crashes = allows(is_crash) * if is_replicated { style.crashes } else { 8 };
         let delays = allows(|kind| DELAYS.contains(&kind)) * style.delays;
-        match cx
-            .schedule
-            .random
-            .stream(SEQUENCE)
-            .below(isolations + crashes + delays)
-        {
+        match cx.stream(SEQUENCE).below(isolations + crashes + delays) {
             drawn if drawn < isolations => SequenceStep::Isolate,
             drawn if drawn < isolations + crashes => SequenceStep::Crash,
             _ => SequenceStep::Delay,
@@ -260,7 +251,7 @@ impl AimedFaults {
                 .any(|permit| permit.kind == FaultKind::Node(NodeKind::PowerLoss));
         let mut trap = CallTrap::default();
         let calls = self.sequence.max_calls_later;
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let (phase, calls) = match stream.below(if cuts_power { 5 } else { 2 }) {
             0 => (CallPhase::Before, calls),
             1 => (CallPhase::After, calls),
@@ -308,15 +299,10 @@ impl AimedFaults {
                 }
             });
         faults.extend(permits.map(SiteFault::Permitted));
-        let chosen = faults.get(
-            cx.schedule
-                .random
-                .stream(SEQUENCE)
-                .below(faults.len() as u64) as usize,
-        );
+        let chosen = faults.get(cx.stream(SEQUENCE).below(faults.len() as u64) as usize);
         if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, *fault, cx))
         {
-            let state = cx.schedule.random.stream(SEQUENCE).any();
+            let state = cx.stream(SEQUENCE).any();
             self.set_crash_state(&mut fault, event, state, cx);
             cx.try_start(&fault);
         }
@@ -332,7 +318,7 @@ impl AimedFaults {
         let delays = sequence_style(&cx.schedule.random.tape).delays;
         self.inject_step_fault(at, step, event, cx);
         // An isolated node does the most harm if it is also late to notice.
-        if step == SequenceStep::Isolate && cx.schedule.random.stream(SEQUENCE).below(3) < delays {
+        if step == SequenceStep::Isolate && cx.stream(SEQUENCE).below(3) < delays {
             self.inject_step_fault(at, SequenceStep::Delay, event, cx);
         }
         self.sequence.crashed = (step == SequenceStep::Crash).then_some(event.node);
@@ -342,7 +328,7 @@ impl AimedFaults {
         if self.sequence.awaits_writes {
             let (min_ns, max_ns) = LEAST_STEP_NS;
             self.sequence.earliest_step_ns =
-                at + log_uniform_over(cx.schedule.random.stream(SEQUENCE), min_ns, max_ns);
+                at + log_uniform_over(cx.stream(SEQUENCE), min_ns, max_ns);
         }
         cx.schedule.bias.sequence_due = at + NEXT_STEP_NS;
         self.set_sequence_timer(at, PATIENCE_NS, cx);

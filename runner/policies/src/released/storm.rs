@@ -17,7 +17,7 @@ use chaosrun_language::scenario::vocab::{FaultKind, NetworkKind, NodeKind};
 use chaosrun_vmm::tape::{Stream, fault_stream};
 
 use crate::schedule::ScheduleTimer;
-use crate::{FaultPolicy, PolicyContext, PolicyEvent, TapePolicy, is_crash};
+use crate::{FaultPolicy, PolicyContext, PolicyEvent, is_crash};
 
 /// The stream of all random decisions about storms.
 pub(super) const STREAM: &str = "storm/gusts";
@@ -64,7 +64,7 @@ impl PolicyContext<'_, '_> {
     /// that even a short branch gets a fault.
     fn reschedule_storm(&mut self, now: u64) {
         self.schedule.bias.follow_up.cancel_first((), self.executor);
-        if self.schedule.random.tape.storms_enabled() {
+        if self.schedule.random.tape.hints.storms {
             self.schedule_follow_up(now, PACES_NS[0]);
         } else {
             self.schedule.bias.storm = None;
@@ -74,7 +74,7 @@ impl PolicyContext<'_, '_> {
     /// Starts a storm after a fault, unless one is in progress: always if the fault impairs a node,
     /// and otherwise half of the time.
     pub(crate) fn maybe_start_storm(&mut self, at: u64, fault: &ResolvedFault) {
-        if !self.schedule.random.tape.storms_enabled() || self.schedule.bias.storm.is_some() {
+        if !self.schedule.random.tape.hints.storms || self.schedule.bias.storm.is_some() {
             return;
         }
         let stream = self.schedule.random.stream(STREAM);
@@ -170,7 +170,7 @@ impl PolicyContext<'_, '_> {
         if self.schedule.bias.ambush.is_some() {
             return all.into_iter().filter(|kind| is_crash(*kind)).collect();
         }
-        let storms = self.schedule.random.tape.storms_enabled();
+        let storms = self.schedule.random.tape.hints.storms;
         if !storms && !self.varies() {
             return all;
         }

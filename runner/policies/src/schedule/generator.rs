@@ -62,7 +62,7 @@ impl<'p> PolicyContext<'_, 'p> {
     /// Draws a fault, tries to start it, and schedules the next one.
     pub(super) fn generate(&mut self, at: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
-        let only_acts = self.schedule.random.tape.hints().calm || self.is_dense();
+        let only_acts = self.schedule.random.tape.hints.calm || self.is_dense();
         let kinds = generator.kinds.iter().copied();
         let kinds =
             kinds.filter(|kind| !only_acts || !self.enabled_actions(generator, *kind).is_empty());
@@ -167,7 +167,7 @@ impl<'p> PolicyContext<'_, 'p> {
             .random
             .tape
             .stream(&fault_stream("enabled actions"));
-        let is_calm = self.schedule.random.tape.hints().calm;
+        let is_calm = self.schedule.random.tape.hints.calm;
         let one_in = match (is_calm, self.varies()) {
             (true, _) => swarm.range(1, 5),
             (false, true) => swarm.range(1, 2),

@@ -149,11 +149,8 @@ impl<'p> RequestSource<'p> for Schedule<'p> {
             }
             Cue::Ended(fault) => cx.fault_ended(fault),
             Cue::SpuriousTimer { source, node } => {
-                let vcpu = cx
-                    .schedule
-                    .random
-                    .stream(source)
-                    .below(cx.plan.nodes[node].vcpus.into());
+                let vcpus = cx.plan.nodes[node].vcpus;
+                let vcpu = cx.stream(source).below(vcpus.into());
                 cx.executor.interrupt_vcpu(node, vcpu as u32);
             }
             Cue::ProgramsStopped(node) => cx.schedule.roles.vacate(node),

@@ -1,7 +1,6 @@
 //! Tests of ambushes, the crashes that guest activity triggers.
 
 use super::*;
-use crate::TapePolicy;
 
 const FAULTS: &str = r#"
     between "10s" "20s" times=3 { power-loss "n1" "n2" "n3" any=1 restart-after="100ms..1s" }
@@ -15,7 +14,7 @@ fn crashes(ambushes: bool, report: impl Fn(&mut FaultInjector<'_>, u64)) -> Vec<
     let (plan, mut all) = (plan(FAULTS), Vec::new());
     for seed in 0..20 {
         let mut tape = Tape::new(seed);
-        tape.enable_ambushes(ambushes);
+        tape.hints.ambushes = ambushes;
         let (mut injector, mut actions) = (FaultInjector::new(&plan, &tape, None), Vec::new());
         for now in (0..26 * S).step_by(MS as usize) {
             report(&mut injector, now);

@@ -92,9 +92,7 @@ fn sequences_that_find_no_call_leave_the_outages_to_the_scenario() {
     let plan = plan(r#"random "2/s" from="kill""#);
     for seed in 1..=8 {
         let mut tape = tape(&plan, seed);
-        let mut hints = tape.hints();
-        hints.sequences = true;
-        tape.set_hints(hints);
+        tape.hints.sequences = true;
         assert!(
             max_nodes_down(&play_with_tape(&plan, &tape)) > 0,
             "seed {seed}"

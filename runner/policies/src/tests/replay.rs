@@ -13,7 +13,7 @@ use super::*;
 /// Triggers of each kind, which wait for each other.
 const FAULTS: &str = r#"
     at "1s" { kill "n1" restart-after="1s" }
-    at "1s" { partition isolate="n2" for="3s" }
+    at "1s" { partition "lan" isolate="n2" for="3s" }
     at "2s" { heal }
     every "3s" jitter="1s" { spurious-timer "any" for="100ms" }
     between "5s" "15s" times=3 { process-pause "any" for="1s" }
@@ -121,7 +121,7 @@ fn started(windows: &[Window]) -> Vec<(u64, &FaultEvent)> {
 /// A tape that turns on some of the released policies, depending on its seed.
 fn tape_with_policies(plan: &Plan, seed: u64) -> Tape {
     let mut tape = tape(plan, seed);
-    let mut hints = tape.hints();
+    let hints = &mut tape.hints;
     [
         hints.storms,
         hints.ambushes,
@@ -129,7 +129,6 @@ fn tape_with_policies(plan: &Plan, seed: u64) -> Tape {
         hints.dense,
         hints.vary,
     ] = [0, 1, 2, 3, 4].map(|bit| seed >> bit & 1 == 1);
-    tape.set_hints(hints);
     tape
 }
 

@@ -1,7 +1,6 @@
 //! Tests of storms, the bursts of follow-up faults.
 
 use super::*;
-use crate::TapePolicy;
 
 const FAULTS: &str = r#"
     every "5s" jitter="1s" { pause any=1 for="100ms..1s" }
@@ -14,7 +13,7 @@ const FAULTS: &str = r#"
 /// The faults that started in a run, with their times.
 fn faults(plan: &Plan, seed: u64, storms: bool) -> Vec<(u64, FaultEvent)> {
     let mut tape = Tape::new(seed);
-    tape.enable_storms(storms);
+    tape.hints.storms = storms;
     let actions = play_with_tape(plan, &tape);
     assert!(max_nodes_down(&actions) <= 1, "the budget holds");
     let begun = actions.into_iter().filter_map(|(at, action)| match action {

@@ -56,9 +56,7 @@ fn sequences_replace_only_repeating_outages_and_not_in_every_seed() {
         };
         let has_faults = |seed: &u64| {
             let mut tape = Tape::new(*seed);
-            let mut hints = tape.hints();
-            hints.sequences = true;
-            tape.set_hints(hints);
+            tape.hints.sequences = true;
             // Without guests, no trap fires, so sequences inject nothing themselves.
             !commands(&play_with_tape(&plan, &tape)).is_empty()
         };
@@ -87,9 +85,7 @@ fn calm_runs_keep_only_actions_and_the_faults_at_fixed_times() {
     );
     let kinds = |seed| {
         let mut tape = Tape::new(seed);
-        let mut hints = tape.hints();
-        hints.calm = true;
-        tape.set_hints(hints);
+        tape.hints.calm = true;
         let actions = play_with_tape(&plan, &tape);
         let started =
             [FaultTransition::Begin, FaultTransition::Instant].map(|it| records(&actions, it));
@@ -111,9 +107,7 @@ fn sequences_in_a_varied_environment_always_get_slow_links() {
         };
         let is_slow = |seed: &u64| {
             let mut tape = Tape::new(*seed);
-            let mut hints = tape.hints();
-            hints.sequences = sequences;
-            tape.set_hints(hints);
+            tape.hints.sequences = sequences;
             commands(&play_with_tape(&plan, &tape)).iter().any(|(_, command)| {
                 matches!(command, WorldCommand::ArmLink { fault, .. }
                     if matches!(fault.kind, LinkFaultKind::Latency { by_ns, .. } if by_ns >= 10 * MS))

@@ -19,9 +19,8 @@ use super::snapshot_cache::SnapshotCache;
 use super::task::TaskError;
 use crate::host_memory::{concurrent_runs, resident_bytes};
 use crate::outcome::time::human_duration;
-use crate::run::UncachedStart;
 use crate::run::observed::ObservedState;
-use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver};
+use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver, UncachedStart};
 
 type SharedCache<'a> = Mutex<SnapshotCache<Arc<BranchSnapshot<'a>>>>;
 
@@ -35,7 +34,6 @@ pub struct BranchExecutor<'a> {
 
 /// A description of the ready cluster, from which every path starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RootState {
     /// When the cluster became ready, in nanoseconds of virtual time since power-on.
     pub ready_ns: u64,
@@ -52,26 +50,13 @@ pub struct RootState {
 }
 
 impl<'a> BranchExecutor<'a> {
-    /// Runs the cluster until it is ready, and creates `jobs` workers, or as many as fit in memory. The
+    /// Runs the cluster until it is ready, unless it has a `start`, and creates up to `jobs` workers. The
     /// snapshot cache shrinks whenever the process has grown beyond `memory_limit` bytes. The inner error
     /// says how the run ended if the cluster never became ready.
     ///
     /// # Errors
     /// A world cannot be built or fails, or `stop` returned a reason.
     pub fn new(
-        spec: ClusterSpec<'a>,
-        jobs: usize,
-        memory_limit: u64,
-        stop: StopCheck<'_>,
-    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
-        Self::from_start(spec, None, jobs, memory_limit, stop)
-    }
-
-    /// Like [`Self::new`], for a cluster that may have been started already.
-    ///
-    /// # Errors
-    /// A world cannot be built or fails, or `stop` returned a reason.
-    pub fn from_start(
         spec: ClusterSpec<'a>,
         start: Option<&UncachedStart>,
         jobs: usize,

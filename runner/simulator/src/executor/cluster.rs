@@ -12,10 +12,10 @@ use super::pool::CancelObserver;
 use super::task::{RunRange, RunTask, TaskError};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
-use crate::run::UncachedStart;
 use crate::run::cluster::{self, HostResources};
 use crate::run::{
-    BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunSetup, load_ready_snapshot,
+    BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunSetup, UncachedStart,
+    load_ready_snapshot,
 };
 
 /// Everything that is needed to build a cluster and run it until it is ready.

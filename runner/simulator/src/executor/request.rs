@@ -10,7 +10,6 @@ use crate::plan::model::StartSpec;
 
 /// A request to run one branch: follow `path` from the root, which is the ready cluster, then run `segment`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BranchRequest {
     /// The expected state hash of the root, if the client knows it.
     pub root_hash: Option<u64>,
@@ -78,7 +77,6 @@ pub struct Segment {
 /// The source of a segment's random decisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum SegmentTape {
     /// Switch to this tape and ignore the plan's forks. The segment ends at the first certain violation.
     Replace(Tape),
@@ -118,7 +116,6 @@ impl SnapshotId {
 /// Advice from a client about which snapshots are worth caching. It never affects results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum CacheHint {
     /// No future branch will start from these snapshots.
     Release(Vec<SnapshotId>),

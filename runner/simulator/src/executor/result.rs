@@ -31,8 +31,7 @@ impl Request for BranchRequest {
 }
 
 /// The result of a branch. It contains no machine state, only hashes of it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct BranchResult {
     /// The [state hash](BranchSnapshot::state_hash) at the start of the branch.
     pub start_hash: u64,
@@ -151,14 +150,7 @@ impl BranchResult {
             snapshot,
             verdicts,
             unchecked_reason,
-            drawn,
-            crashes,
-            observed,
-            coverage,
-            traffic,
-            faults,
-            instructions,
-            steps,
+            ..
         } = outcome;
         if let Some(RunEndReason::Stopped(reason)) = end {
             return Err(ExecutorError::Stopped(reason));
@@ -171,7 +163,7 @@ impl BranchResult {
             false => tally.add_branch(&verdicts),
         }
         tally.exercised = runner.take_account();
-        let is_short = snapshot.tape().hints().quiet_after_ns.is_some();
+        let is_short = snapshot.tape().hints.quiet_after_ns.is_some();
         let undecidable = match complete {
             true => undecided_at_end(runner.plan(), &verdicts, is_short),
             false => None,
@@ -209,14 +201,14 @@ impl BranchResult {
                 failures: failures(&verdicts, at_ns),
                 unchecked_reason: unchecked_reason.or(undecidable),
                 undecided: undecided.map(|one| one.name.clone()).collect(),
-                observed,
-                coverage,
-                drawn,
-                crashes,
-                traffic,
-                faults,
-                instructions,
-                steps,
+                observed: outcome.observed,
+                coverage: outcome.coverage,
+                drawn: outcome.drawn,
+                crashes: outcome.crashes,
+                traffic: outcome.traffic,
+                faults: outcome.faults,
+                instructions: outcome.instructions,
+                steps: outcome.steps,
             },
         };
         Ok((result, snapshot))
@@ -286,17 +278,14 @@ fn undecided_at_end(plan: &Plan, results: &[CheckResult], is_short: bool) -> Opt
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
 
     use super::*;
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::scenario::{load_text, source::ScenarioSyntax};
+    use crate::plan::sample_plan;
 
     #[test]
     fn only_a_short_timeline_may_have_too_few_operations() {
         let text = r#"scenario s schema=1 { node n; run duration="1s" }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let plan = sample_plan(text);
         let is_error = |operations, is_short| {
             let result = CheckResult::inconclusive("h", PropertyKind::History, "why");
             undecided_at_end(&plan, &[result.with_counts(operations, 0)], is_short).is_some()

@@ -98,11 +98,15 @@ impl Executor<RunRequest> for RunExecutor<'_> {
 /// index of the task.
 pub trait BatchObserver: Sync {
     /// Called when a run starts.
-    fn begin(&self, task: usize);
+    fn begin(&self, _task: usize) {}
     /// Called periodically during a run. Returning a reason stops the run.
-    fn progress(&self, task: usize, progress: RunProgress) -> Option<String>;
+    fn progress(&self, _task: usize, _progress: RunProgress) -> Option<String> {
+        None
+    }
     /// Called when a run has ended. Returning false skips all runs that have not started.
-    fn end(&self, task: usize, outcome: &Result<RunOutcome, TaskError>) -> bool;
+    fn end(&self, _task: usize, _outcome: &Result<RunOutcome, TaskError>) -> bool {
+        true
+    }
 }
 
 /// Executes `requests` and returns, in their order, what `reduce` makes of each outcome. `reduce` is called

@@ -12,15 +12,13 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{ThreadPool, World};
 use serde::{Deserialize, Serialize};
 
-use super::batch::lock;
-use super::batch::{BatchClient, or_no_worker};
+use super::batch::{BatchClient, lock, or_no_worker};
 use super::cluster::{ClusterSpec, never_ready};
 use super::interface::{Executor, ExecutorError, Request, RequestQueue, Response, StopCheck};
 use super::pool::{CancelObserver, Disposition, Worker, run_workers};
 use super::result::BranchResult;
 use crate::plan::Plan;
-use crate::run::RunTrail;
-use crate::run::{BranchRunner, ReadySnapshot, RunEndReason, RunObserver, RunSetup};
+use crate::run::{BranchRunner, ReadySnapshot, RunEndReason, RunObserver, RunSetup, RunTrail};
 
 /// A request to run a variant of the executor's plan from the ready cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -161,20 +159,6 @@ impl TrialExecutor {
     /// for long runs, and does not change any result.
     pub const fn share_beginnings(&mut self) {
         self.leaves_trails = true;
-    }
-
-    /// Finds the first of `trials` that violates `property`, running several at once. `None` stands for a
-    /// trial that cannot be run.
-    ///
-    /// # Errors
-    /// A world failed, or `stop` returned a reason.
-    pub fn first(
-        &mut self,
-        trials: &[Option<TrialRequest>],
-        property: &str,
-        stop: StopCheck<'_>,
-    ) -> Result<TrialBatchResult, ExecutorError> {
-        TrialBatchResult::find_first(self, trials, (property, None), stop)
     }
 }
 

@@ -123,21 +123,9 @@ struct Diversion<'a> {
 }
 
 impl<'a> ReplayTimeline<'a> {
-    /// Executes a run to its end, and returns its timeline, positioned at power-on, and its
-    /// outcome.
-    ///
-    /// # Errors
-    /// Fails if the VMM fails.
+    /// Executes a run to its end, and returns its timeline and its outcome. The timeline is positioned at
+    /// `start` or at power-on. With a `start`, start-up is executed only if a seek leads into it.
     pub fn new(
-        setup: RunSetup<'a>,
-        observer: &mut dyn RunObserver,
-    ) -> Result<(Self, RunOutcome), RunError> {
-        Self::from_cache(setup, None, observer)
-    }
-
-    /// Like [`new`](Self::new), but continues from `start` if there is one, and is then positioned there.
-    /// Start-up is executed only if a seek leads into it.
-    pub fn from_cache(
         setup: RunSetup<'a>,
         start: Option<CachedStart>,
         observer: &mut dyn RunObserver,

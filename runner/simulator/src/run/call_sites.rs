@@ -23,7 +23,6 @@ const MAX_CALLS_LATER: u64 = 16;
 
 /// One occurrence of a call site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteVisit {
     /// The call.
     pub event: CallEvent,

@@ -16,7 +16,7 @@ impl EarlyChecks {
     pub fn new(simulation: &Simulation<'_>) -> Self {
         let controller = &simulation.controller;
         let mut properties = controller.plan.properties.iter();
-        let is_due = simulation.tape.hints().dense
+        let is_due = simulation.tape.hints.dense
             && !controller.survives_failures
             && properties.any(|property| property.check.history().is_some());
         Self {

@@ -12,7 +12,6 @@ const MAX_VALUES: usize = 16;
 
 /// The guests' state at a maximum or minimum of one value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PeakState {
     /// When the state was reached, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,

@@ -133,12 +133,6 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         quiet_after_ns,
         start: _,
     } = *fork;
-    if let Some(storms) = storms {
-        tape.enable_storms(storms);
-    }
-    if let Some(ambushes) = ambushes {
-        tape.enable_ambushes(ambushes);
-    }
     let seeds = [
         (StreamTopic::Faults, faults),
         (StreamTopic::Inputs, inputs),
@@ -149,10 +143,10 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
             tape.reseed_topic(topic, seed);
         }
     }
-    if let Some(steps) = steps {
-        tape.set_pct_steps(steps);
-    }
-    let mut hints = tape.hints();
+    let hints = &mut tape.hints;
+    hints.storms = storms.unwrap_or(hints.storms);
+    hints.ambushes = ambushes.unwrap_or(hints.ambushes);
+    hints.steps = steps.or(hints.steps);
     hints.vary = vary.unwrap_or(hints.vary);
     hints.sequences = sequences.unwrap_or(hints.sequences);
     hints.calm = calm.unwrap_or(hints.calm);
@@ -161,7 +155,6 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     hints.lag = lag.unwrap_or(hints.lag);
     hints.probe = probe.or(hints.probe);
     hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
-    tape.set_hints(hints);
 }
 
 /// A run in progress: a world, its controller and the chain of state hashes.

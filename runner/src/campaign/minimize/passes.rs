@@ -139,9 +139,7 @@ impl FindingMinimizer<'_> {
             }
         };
         let property = short_line(&self.finding.property);
-        let stats = &minimized.tried;
-        tracing::info!(property, %stats, "minimized a finding");
-        let runs = counted(stats.total() as u64, "run", "runs");
+        let runs = counted(minimized.tried.runs as u64, "run", "runs");
         self.campaign.note(&format!(
             "the failure of `{property}` {claim} ({runs} tried)"
         ));

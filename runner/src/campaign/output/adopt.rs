@@ -72,6 +72,8 @@ fn list(dir: &Path, prefix: &str) -> impl Iterator<Item = String> + use<> {
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_test_support::write_file;
+
     use super::super::manifest::OutputManifest;
     use super::*;
 
@@ -91,9 +93,7 @@ mod tests {
             "notes",
         ];
         for name in ours.iter().chain(&theirs) {
-            let path = dir.path().join(name);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, "text").unwrap();
+            write_file(dir.path().join(name), "text");
         }
         fs::write(dir.path().join("report.json"), r#"{"tests": 3}"#).unwrap();
         assert!(files_without_manifest(dir.path()).is_empty());

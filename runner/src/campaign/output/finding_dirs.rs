@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use chaosrun_outcome::outcome::signature::FailureSignature;
 use chaosrun_outcome::outcome::time::counted;
 
-use super::RECORDING_FILE;
 use super::job_files::ISLANDS_DIR;
-use super::{DOCUMENTS, OutputDir, OutputError, OutputManifest, SCENARIO, SEARCH_FILES};
-use super::{adopt, manifest, writing};
+use super::{
+    DOCUMENTS, OutputDir, OutputError, OutputManifest, RECORDING_FILE, SCENARIO, SEARCH_FILES,
+    adopt, manifest, writing,
+};
 use crate::campaign::context::Campaign;
 use crate::recording;
 

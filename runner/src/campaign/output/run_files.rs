@@ -14,8 +14,7 @@ use chaosrun_outcome::outcome::model::{PropertyOrigin, PropertyResult, RunReport
 use chaosrun_outcome::outcome::summary::ReportAttachment;
 use chaosrun_simulator::run::RunOutcome;
 
-use super::RECORDING_FILE;
-use super::{OutputDir, OutputError};
+use super::{OutputDir, OutputError, RECORDING_FILE};
 use crate::recording::{self, Recording};
 
 /// The result of writing a run's files.

@@ -28,8 +28,7 @@ use crate::campaign::remote::{Dispatcher, WorkerFleet};
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
-use crate::explore::driver::RoundCallback;
-use crate::explore::driver::drive_search;
+use crate::explore::driver::{RoundCallback, drive_search};
 use crate::explore::islands::epoch::EpochExecutor;
 use crate::explore::islands::schedule::IslandProgress;
 use crate::explore::search::portfolio::Portfolio;
@@ -189,7 +188,7 @@ impl<'a> SearchSession<'a> {
         let expects_failures = sweep
             .known
             .is_some_and(|known| known.suppressing_store().is_some());
-        Search::with_portfolio(
+        Search::new(
             settings(plan, explore, strategies, root, sweep.seeds[0]),
             Portfolio::new(plan, explore, &sweep.seeds, expects_failures),
             islands,
@@ -240,7 +239,7 @@ impl<'a> SearchSession<'a> {
         };
         let jobs = self.sweep.local_jobs();
         let memory = snapshot_budget();
-        let executor = BranchExecutor::from_start(covered, start.as_ref(), jobs, memory, stop)?;
+        let executor = BranchExecutor::new(covered, start.as_ref(), jobs, memory, stop)?;
         self.start.set(start);
         let lacks = |kind| {
             executor.as_ref().is_ok_and(|executor| {

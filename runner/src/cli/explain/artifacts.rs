@@ -52,14 +52,6 @@ codes! {
     "artifact::missing_tools", "the host lacks a required tool",
         "A build step needs programs or libraries that are not installed.",
         "Install the packages that the message lists.";
-    "artifact::no_apt", "apt is not installed",
-        "Older versions needed apt on the host. This version reads Debian's archive directly when apt \
-         is missing.",
-        "Only older versions report this error. Run the command again with this version.";
-    "artifact::no_archive", "apt has no Debian source",
-        "Older versions needed a Debian or Ubuntu source in the host's apt. This version reads \
-         Debian's archive directly when there is none.",
-        "Only older versions report this error. Run the command again with this version.";
     "artifact::no_cache_home", "no location for the cache",
         "Neither XDG_CACHE_HOME nor HOME is set to an absolute path.",
         "Set XDG_CACHE_HOME to a writable directory.";
@@ -124,9 +116,6 @@ codes! {
     "initrd::bad_path", "invalid path in a guest's files",
         "The path is empty, too long, or contains `.`, `..` or a NUL byte.",
         "Use a normalized path of at most 4095 bytes.";
-    "initrd::compress", "cannot compress the initrd",
-        "The compressor failed, usually for lack of memory.",
-        "Free some memory, or leave the initrd uncompressed.";
     "initrd::conflict", "conflicting paths in a guest's files",
         "One entry needs the path to be a directory, and another makes it a file or a link.",
         "Remove or rename one of the two.";

@@ -40,7 +40,7 @@ impl BugReport<'_> {
                 instructions::reword(&mut finding.faults.steps, &self.session.outcome().events);
             }
         }
-        self.render(|triage, context| triage.markdown_with(context))
+        self.render(|triage, context| triage.markdown(context))
     }
 
     /// The shell script that reproduces a crash test's failure without chaosrun.
@@ -104,7 +104,7 @@ impl BugReport<'_> {
         }
         let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), vec![self.report]);
         let loaded = |name: &str| sources.text(name).map(str::to_owned);
-        html::write_with_sources(&document, scratch.path(), &loaded, out)
+        html::write(&document, scratch.path(), &loaded, out)
     }
 
     fn render(

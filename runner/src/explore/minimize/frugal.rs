@@ -8,7 +8,7 @@ use std::ops::Range;
 use chaosrun_faults::FaultCall;
 use chaosrun_policies::released::ENVIRONMENT;
 
-use super::{CandidateTester, MinimizePass, Minimized, Minimizer, Reproducer, ScheduledFault};
+use super::{CandidateTester, Minimized, Minimizer, Reproducer, ScheduledFault};
 use crate::explore::reproducer::has_source;
 
 /// How long a shortened run goes on after its last fault. A fault at a system call may have to wait for it.
@@ -84,9 +84,8 @@ pub fn minimize_frugally<E>(
         reseeds: 0,
         ..Minimizer::new(&from, false, reproduces)
     };
-    let mut attempt = |pass, kept: &[ScheduledFault]| {
-        minimizer.first_failing(pass, &[only(&from, kept, quiet_ns)])
-    };
+    let mut attempt =
+        |kept: &[ScheduledFault]| minimizer.first_failing(&[only(&from, kept, quiet_ns)]);
     // Faults that begin together stay together.
     let groups = Vec::from_iter(faults.chunk_by(|a, b| a.at_ns == b.at_ns));
     let (mut passing, mut failing) = (0, groups.len());
@@ -97,7 +96,7 @@ pub fn minimize_frugally<E>(
         let last = (start.saturating_sub(2)..=start.min(end.saturating_sub(2))).rev();
         let shortened = last.map(|first| moved(groups[first..end].concat(), LEAD_NS));
         for kept in shortened.chain([groups[..end].concat()]) {
-            best = attempt(MinimizePass::Sample, &kept)?;
+            best = attempt(&kept)?;
             if best.is_some() {
                 // Nothing is left to bisect, and the last faults have been tried alone.
                 failing = 0;
@@ -107,7 +106,7 @@ pub fn minimize_frugally<E>(
     }
     while failing > passing + 1 {
         let middle = passing.midpoint(failing);
-        match attempt(MinimizePass::Remove, &groups[..middle].concat())? {
+        match attempt(&groups[..middle].concat())? {
             Some(shorter) => {
                 failing = middle;
                 best = Some(shorter);
@@ -116,13 +115,13 @@ pub fn minimize_frugally<E>(
         }
     }
     for first in (1..failing).rev().take(2) {
-        if let Some(last) = attempt(MinimizePass::Sample, &groups[first..failing].concat())? {
+        if let Some(last) = attempt(&groups[first..failing].concat())? {
             best = Some(last);
             break;
         }
     }
     if best.is_none() {
-        best = minimizer.first_failing(MinimizePass::Original, std::slice::from_ref(&from))?;
+        best = minimizer.first_failing(std::slice::from_ref(&from))?;
     }
     let Some(best) = best else { return Ok(None) };
     // `Minimized::confirm` tries the removal of each of a few faults.

@@ -11,7 +11,7 @@ use chaosrun_language::plan::Plan;
 use chaosrun_policies::released::ENVIRONMENT;
 use serde_json::Value;
 
-use super::{MinimizePass, Minimizer, SUFFIX, last_ns, reseeded};
+use super::{Minimizer, SUFFIX, last_ns, reseeded};
 use crate::explore::reproducer::{Reproducer, ScheduledFault, has_source};
 
 /// The time of the first fault once those before it are gone. Some writes have succeeded by then.
@@ -147,7 +147,7 @@ impl<E> Minimizer<'_, E> {
             .take_while(|kept| *kept <= count / 2)
         {
             let candidates = layout.without(&best, 0..times[count - kept]);
-            if let Some(last) = self.first_failing(MinimizePass::Sample, &candidates)? {
+            if let Some(last) = self.first_failing(&candidates)? {
                 best = last;
                 break;
             }
@@ -170,10 +170,7 @@ impl<E> Minimizer<'_, E> {
         let mut best = None;
         while failing - passing > 1 {
             let middle = passing.midpoint(failing);
-            match self.first_failing(
-                MinimizePass::Remove,
-                &layout.without(&from, times[middle]..end_ns),
-            )? {
+            match self.first_failing(&layout.without(&from, times[middle]..end_ns))? {
                 Some(shorter) => {
                     failing = middle;
                     best = Some(shorter);
@@ -202,9 +199,7 @@ impl<E> Minimizer<'_, E> {
             let start_ns = if start == 0 { 0 } else { times[start] };
             let mut candidates = layout.without(&best, start_ns..end_ns);
             candidates.push(reseeded(candidates[0].clone(), start_ns, 1));
-            best = self
-                .first_failing(MinimizePass::Remove, &candidates)?
-                .unwrap_or(best);
+            best = self.first_failing(&candidates)?.unwrap_or(best);
             end = start;
         }
         Ok(best)

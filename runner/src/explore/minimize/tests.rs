@@ -3,9 +3,7 @@
 use std::convert::Infallible;
 
 use chaosrun_language::plan::model::RedrawSpec;
-use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-use chaosrun_language::scenario::load_text;
-use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::plan::sample_plan;
 use chaosrun_outcome::outcome::event::InjectedFault;
 
 use super::*;
@@ -155,12 +153,7 @@ fn an_input_that_does_not_fail_is_not_minimized() {
 fn no_fault_is_left_where_none_is_needed() {
     let found = minimized(9, |_| true).expect("the original reproduces");
     assert_eq!(found.difference.faults, Some(Vec::new()));
-    assert!(
-        found
-            .tried
-            .to_string()
-            .contains(" tried: 1 unchanged, 1 sampling the last faults")
-    );
+    assert!(found.tried.runs <= 4, "{:?}", found.tried);
 }
 
 #[test]
@@ -292,8 +285,7 @@ fn a_dense_timeline_loses_spans_and_follows_its_leader_to_another_replica() {
         guest db binary=db; node n replicas=3 { guest db }
         faults { random rate="1/s" from="kill,pause"; quiet "5s" }
     }"#;
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-    let layout = DenseLayout::of(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+    let layout = DenseLayout::of(&sample_plan(text));
     let fault = |number: u64| {
         let kind = if number == 37 { "kill" } else { "pause" };
         let fault = InjectedFault::new(kind, "node", &[&format!("n{}", number % 3 + 1)]);

@@ -1,11 +1,7 @@
 //! Descriptions of branches: a planned branch relative to the search tree, and a witness, which
 //! describes the same timeline from power-on.
 
-use std::collections::BTreeMap;
-
 use chaosrun_language::plan::model::{ForkSpec, RedrawSpec, StartSpec};
-use chaosrun_simulator::run::failure::ObservedFailure;
-use chaosrun_simulator::run::{PeakState, SiteVisit};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 
@@ -48,30 +44,6 @@ pub struct PlannedBranch {
     /// Whether it only fills the window of an exhaustive search.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_extra: bool,
-}
-
-/// What a branch reports besides its summary.
-#[derive(Clone, Copy)]
-pub(in crate::explore) struct BranchDetails<'a> {
-    pub sites: &'a [SiteVisit],
-    pub peaks: &'a [PeakState],
-    pub causes: &'a BTreeMap<String, ObservedFailure>,
-    pub faultless_edges: &'a [u32],
-    pub outside_routes: &'a [u64],
-    pub missed_start_crash: bool,
-    pub most_threads: u64,
-}
-
-impl BranchDetails<'_> {
-    pub const NONE: Self = Self {
-        sites: &[],
-        peaks: &[],
-        causes: &BTreeMap::new(),
-        faultless_edges: &[],
-        outside_routes: &[],
-        missed_start_crash: false,
-        most_threads: 0,
-    };
 }
 
 /// The description of a timeline that violated a property or was inconclusive, sufficient to run it

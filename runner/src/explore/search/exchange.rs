@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use chaosrun_checkers::property::ReachabilityTally;
 use chaosrun_outcome::outcome::summary::NetworkSummary;
+use chaosrun_outcome::outcome::summary::StrategySummary;
 use chaosrun_simulator::executor::wire::unpack;
 use chaosrun_simulator::executor::{AssertionCounts, BranchSummary, RootState};
 use chaosrun_simulator::validation::require_plausible;
@@ -19,7 +20,7 @@ use super::sites::{SiteMark, SiteNews};
 use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
 use crate::explore::islands::{EpochId, IslandProgress, mix};
-use crate::explore::strategy::{StrategyStats, StrategyTable};
+use crate::explore::strategy::StrategyTable;
 use crate::explore::tree::{ROOT, Subtree, TreeNodeId};
 
 /// The most corpus entries that an epoch publishes.
@@ -52,7 +53,7 @@ pub struct EpochReport {
     rounds: Vec<RoundStats>,
     #[serde(rename = "arms")]
     strategies: StrategyTable,
-    techniques: BTreeMap<String, StrategyStats>,
+    techniques: BTreeMap<String, StrategySummary>,
     found: BTreeMap<String, PropertyViolations>,
     #[serde(default)]
     failures: FailureLog,
@@ -115,7 +116,7 @@ impl Search {
         settings.seed = mix(settings.seed, island);
         let portfolio = self.portfolio.for_island(island, progress.spec.count);
         let tape = self.tree.get(ROOT).tape.clone();
-        let mut search = Self::with_portfolio(
+        let mut search = Self::new(
             settings,
             portfolio,
             None,

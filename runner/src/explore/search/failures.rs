@@ -413,7 +413,7 @@ mod tests {
 
     use super::*;
     use crate::explore::checkpoint::tests::checkpoint;
-    use crate::explore::search::BranchDetails;
+    use chaosrun_simulator::executor::BranchResult;
 
     /// Admits a run that fails with the symptom, faults and probed site, or passes.
     fn admit(search: &mut Search, failure: Option<(&str, &[&str], Option<&str>)>) {
@@ -444,13 +444,11 @@ mod tests {
                 },
             );
         }
-        search.admit_with(
-            &summary,
-            BranchDetails {
-                causes: &causes,
-                ..BranchDetails::NONE
-            },
-        );
+        search.admit(&BranchResult {
+            summary,
+            causes,
+            ..Default::default()
+        });
     }
 
     fn signatures(search: &Search, spare: bool) -> Vec<String> {

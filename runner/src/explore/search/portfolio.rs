@@ -10,7 +10,7 @@ use chaosrun_language::plan::model::{
 };
 use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
-use chaosrun_outcome::outcome::summary::CallSiteSummary;
+use chaosrun_outcome::outcome::summary::{CallSiteSummary, StrategySummary};
 use chaosrun_policies::released::{
     allows_dense_faults, allows_lag, least_downtime_ns, restarts_at_once,
 };
@@ -25,10 +25,9 @@ use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
-use super::stages::LagRoots;
-use super::stages::{ForkStage, StageId, StartStage};
+use super::stages::{ForkStage, LagRoots, StageId, StartStage};
 use super::{PlannedBranch, Search};
-use crate::explore::strategy::{Strategy, StrategyStats};
+use crate::explore::strategy::Strategy;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
 const MAX_OWN_SEEDS: usize = 32;
@@ -63,7 +62,7 @@ pub struct Portfolio {
     /// The length of a short branch if guests are so busy that `checkpoint-every` costs too much.
     pub(super) busy_stretch_ns: Option<u64>,
     pub(super) sites: SiteTable,
-    pub(super) stats: BTreeMap<String, StrategyStats>,
+    pub(super) stats: BTreeMap<String, StrategySummary>,
     /// Whether the search continues past failures, and avoids the sites that repeat one.
     #[serde(default)]
     pub(super) avoids_repeats: bool,
@@ -488,7 +487,7 @@ impl Search {
     }
 
     /// The statistics of the corpus's strategies and of the other techniques, by name.
-    pub fn strategy_stats(&self) -> impl Iterator<Item = (&str, &StrategyStats)> {
+    pub fn strategy_stats(&self) -> impl Iterator<Item = (&str, &StrategySummary)> {
         let strategies = self
             .strategies
             .0
@@ -505,9 +504,7 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-    use chaosrun_language::scenario::load_text;
-    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_language::plan::sample_plan;
     use chaosrun_simulator::executor::BranchSummary;
     use chaosrun_simulator::run::observed::ObservedValue;
 
@@ -522,9 +519,7 @@ mod tests {
                 {rest}
             }}"#
         );
-        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
-        assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+        let plan = sample_plan(&text);
         let portfolio = Portfolio::new(&plan, plan.explore.as_ref().unwrap(), &[1], false);
         assert!(!portfolio.shares.is_empty());
         portfolio
@@ -581,7 +576,7 @@ mod tests {
             let portfolio = portfolio("", &format!("workload set client=redis; explore {explore}"));
             let settings = checkpoint().search.unwrap().settings;
             let state = ObservedState::default();
-            let mut search = Search::with_portfolio(
+            let mut search = Search::new(
                 settings,
                 portfolio,
                 None,
@@ -598,8 +593,12 @@ mod tests {
                 .observed
                 .values
                 .insert(name.to_owned(), [(0, ObservedValue::Number(1))].into());
+            let result = chaosrun_simulator::executor::BranchResult {
+                summary,
+                ..Default::default()
+            };
             for _ in 0..100 {
-                search.admit(&summary);
+                search.admit(&result);
             }
             search.has_run(SearchTechnique::Corpus)
         };

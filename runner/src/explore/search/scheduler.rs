@@ -215,7 +215,7 @@ impl Search {
         };
         self.scheduler.charge_plan(&plan);
         plan.branch.survives_failures = self.portfolio.survives_failures;
-        if plan.branch.tape.hints().dense {
+        if plan.branch.tape.hints.dense {
             // Its edges show that the search still finds something new.
             plan.branch.observed_edges = Some(Vec::new());
         } else if plan.branch.own_start.is_none() {

@@ -75,8 +75,6 @@ impl ShortTimelines {
             Some(_) => draws.range(least_ns, 2 * least_ns).min(load_ns),
             None => load_ns,
         };
-        let mut hints = branch.tape.hints();
-        hints.quiet_after_ns = Some(load_ns);
-        branch.tape.set_hints(hints);
+        branch.tape.hints.quiet_after_ns = Some(load_ns);
     }
 }

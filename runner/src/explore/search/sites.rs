@@ -13,8 +13,7 @@ use chaosrun_simulator::run::SiteVisit;
 use chaosrun_simulator::run::call_contexts::ContextClass;
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
-use chaosrun_vmm::trace::CallKind;
-use chaosrun_vmm::trace::CallPhase;
+use chaosrun_vmm::trace::{CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
 use super::branch::PlannedBranch;

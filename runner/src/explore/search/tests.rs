@@ -101,7 +101,14 @@ impl Maze {
             strategies,
             goals: Vec::new(),
         };
-        let search = Search::new(settings, Tape::new(1), 0, &start.summary(0, delay).observed);
+        let search = Search::new(
+            settings,
+            Default::default(),
+            None,
+            Tape::new(1),
+            0,
+            &start.summary(0, delay).observed,
+        );
         Self {
             delay,
             search,
@@ -121,8 +128,12 @@ impl Maze {
             if first < player.step {
                 summary.drawn.insert(STREAM.to_owned(), first..player.step);
             }
+            let result = chaosrun_simulator::executor::BranchResult {
+                summary,
+                ..Default::default()
+            };
             self.snapshots
-                .extend(self.search.admit(&summary).zip(Some(player)));
+                .extend(self.search.admit(&result).zip(Some(player)));
         }
     }
 
@@ -281,11 +292,15 @@ fn storms_from_the_root_also_reseed_inputs() {
         strategies: vec![Strategy::Storms],
         goals: Vec::new(),
     };
-    let search = Search::new(settings, Tape::new(1), 0, &ObservedState::default());
-    let storms = search
-        .planned()
-        .iter()
-        .filter(|one| one.tape.storms_enabled());
+    let search = Search::new(
+        settings,
+        Default::default(),
+        None,
+        Tape::new(1),
+        0,
+        &ObservedState::default(),
+    );
+    let storms = search.planned().iter().filter(|one| one.tape.hints.storms);
     let inputs: BTreeSet<u64> = storms
         .map(|one| one.tape.seed_of(StreamTopic::Inputs))
         .collect();

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
+use chaosrun_outcome::outcome::summary::StrategySummary;
 use chaosrun_simulator::validation::{require, require_plausible};
 
 use super::stages::MAX_EXTENSION_NS;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search};
-use crate::explore::strategy::StrategyStats;
 use crate::explore::tree::ROOT;
 
 impl Search {
@@ -31,7 +31,7 @@ impl Search {
             "the search refers to an unknown snapshot",
         )?;
         for branch in self.planned.iter().chain(self.recent.branches()) {
-            let extension_ns = u64::from(branch.tape.hints().dense) * MAX_EXTENSION_NS;
+            let extension_ns = u64::from(branch.tape.hints.dense) * MAX_EXTENSION_NS;
             let times =
                 self.tree.get(branch.from).at_ns..=settings.end_ns.saturating_add(extension_ns);
             require(
@@ -72,7 +72,7 @@ impl Search {
 /// Checks the statistics that a search and the report of an epoch have in common.
 pub(super) fn validate_counts<'a>(
     rounds: impl Iterator<Item = &'a RoundStats>,
-    strategies: impl Iterator<Item = &'a StrategyStats>,
+    strategies: impl Iterator<Item = &'a StrategySummary>,
     found: &BTreeMap<String, PropertyViolations>,
     gaps: &InconclusiveBranches,
 ) -> io::Result<()> {

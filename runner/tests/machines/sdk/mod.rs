@@ -37,7 +37,10 @@ fn program(name: &str) -> Vec<u8> {
         features: Vec::new(),
         sancov: false,
     };
-    guest::build(&store(), &wanted).unwrap_or_else(|error| panic!("{name}: {error:?}"))
+    guest::build(&store(), &wanted)
+        .unwrap_or_else(|error| panic!("{name}: {error:?}"))
+        .program
+        .to_vec()
 }
 
 fn demo() -> &'static [u8] {

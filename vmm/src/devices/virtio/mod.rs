@@ -101,13 +101,8 @@ impl VirtioDeviceSet<'_> {
 }
 
 impl VirtioState {
-    /// The devices of machine model 1 after reset; see [`Self::for_model`].
-    pub fn new(parts: &VirtioDeviceSet<'_>) -> Self {
-        Self::for_model(parts, MachineModel::V1)
-    }
-
     /// The devices after reset, in slot order: console, entropy, disks, network interfaces.
-    pub fn for_model(parts: &VirtioDeviceSet<'_>, model: MachineModel) -> Self {
+    pub fn new(parts: &VirtioDeviceSet<'_>, model: MachineModel) -> Self {
         let mut slots = Vec::with_capacity(parts.count());
         let mut add = |transport, device| slots.push(VirtioDeviceSlot { transport, device });
         if parts.console {

@@ -6,6 +6,7 @@ use chaosrun_x86::{CodeStore, CpuExit, CpuModel, CpuState, SegmentRegister};
 
 use super::tests::{NoBus, has_kvm};
 use crate::engine::{self, Engine, EngineError, EngineKind, EngineOptions};
+use crate::model::MachineModel;
 use crate::ram::GuestRam;
 
 const CODE: u64 = 0x10_0000;
@@ -19,6 +20,7 @@ fn engine() -> Option<Box<dyn Engine>> {
         return None;
     }
     match engine::build(
+        MachineModel::NEWEST,
         EngineKind::Kvm,
         &CpuModel::v3(),
         &EngineOptions::default(),
@@ -153,6 +155,7 @@ fn the_upper_halves_are_hashed_and_survive_init() {
 fn the_exact_engine_refuses_the_state_without_the_model() {
     let options = EngineOptions::default();
     let mut exact = engine::build(
+        MachineModel::NEWEST,
         EngineKind::Exact,
         &CpuModel::default(),
         &options,

@@ -7,8 +7,7 @@
 
 use std::ops::Range;
 
-use crate::ram::GuestRam;
-use crate::ram::map;
+use crate::ram::{GuestRam, map};
 
 /// The size of the ELF header and of a program header (ELF-64 object file format, version 1.5).
 const HEADER_SIZE: usize = 64;

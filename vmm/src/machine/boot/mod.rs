@@ -22,8 +22,7 @@ pub use bzimage::BzImageError;
 pub use elf::ElfError;
 pub use unpack::DecompressError;
 
-use crate::ram::GuestRam;
-use crate::ram::map;
+use crate::ram::{GuestRam, map};
 
 /// A failure to load a kernel, initrd or command line.
 #[derive(Debug, thiserror::Error)]

@@ -130,7 +130,16 @@ fn every_register_that_is_set_is_read_back() {
     }
     let model = CpuModel::default();
     let (options, code) = (EngineOptions::default(), CodeStore::default());
-    let build = |kind| engine::build(kind, &model, &options, &code).unwrap();
+    let build = |kind| {
+        engine::build(
+            crate::model::MachineModel::NEWEST,
+            kind,
+            &model,
+            &options,
+            &code,
+        )
+        .unwrap()
+    };
     let mut engine = build(EngineKind::Kvm);
     let reset = engine.state(0).unwrap();
     assert_eq!(reset, build(EngineKind::Exact).state(0).unwrap());

@@ -49,7 +49,6 @@ const FINAL_FIELD: &str = "final?";
 
 /// A history file cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HistoryFileError {
     /// The file cannot be read.
     #[error(transparent)]

@@ -1,7 +1,6 @@
 use std::path::Path;
 
-use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-use chaosrun_language::scenario::{load_text, source::ScenarioSyntax};
+use chaosrun_language::plan::sample_plan;
 use serde_json::json;
 
 use super::*;
@@ -10,9 +9,7 @@ use super::*;
 fn results(index: u64, had_fault: bool, events: &[Value]) -> BTreeMap<String, CheckResult> {
     let text = r#"scenario s schema=1 { guest a packages=busybox command=sleep; node n { guest a }
         load "use" in=n; check "test" in=n timeout="9s"; run duration="1s" }"#;
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
-    let mut checker =
-        SuiteChecker::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+    let mut checker = SuiteChecker::new(&sample_plan(text));
     checker.has_begun = true;
     if had_fault {
         let fault = ObservationKind::FaultBegan {

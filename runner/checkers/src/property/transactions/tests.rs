@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::check_history;
-use crate::property::history::{ClientOperation, OperationOutcome, StepTime};
+use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
@@ -21,25 +21,8 @@ const LEVELS: [Level; 4] = [
 
 /// A transaction that runs `steps` from `begin` to `end`. Without `end`, its outcome is unknown.
 fn txn(steps: Value, begin: u64, end: Option<u64>) -> ClientOperation {
-    let stamp = |time_ns| StepTime {
-        time_ns,
-        seq: time_ns,
-    };
-    ClientOperation {
-        node: "c1".into(),
-        process: begin,
-        f: "txn".into(),
-        key: None,
-        argument: steps.clone().into(),
-        result: if end.is_some() { steps } else { Value::Null }.into(),
-        invoked: stamp(begin),
-        returned: end.map(stamp),
-        outcome: if end.is_some() {
-            OperationOutcome::Ok
-        } else {
-            OperationOutcome::Unknown
-        },
-    }
+    let result = end.map_or(Value::Null, |_| steps.clone());
+    crate::property::sample::operation("txn", steps, result, begin, end)
 }
 
 /// Concurrent transactions.

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chaosrun_protocol::control::Role;
 
 use super::{TestComposer, TestStage, TestStep, file_name};
-use crate::driver::TestDriver;
 use crate::driver::commands::OneShotCommand;
-use crate::driver::completeness_result;
+use crate::driver::{TestDriver, completeness_result};
 use chaosrun_checkers::property::CheckResult;
 use chaosrun_language::scenario::suggest::nearest;
 use chaosrun_outcome::outcome::Verdict;

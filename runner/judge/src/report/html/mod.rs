@@ -63,23 +63,15 @@ const SCRIPT: &str = concat!(
     include_str!("main.js"),
 );
 
-/// Writes a document as an HTML page. Attachments such as the event log are read relative to the
-/// given directory, which should be the page's own.
-///
-/// # Errors
-/// Returns any I/O error from `out`. An unreadable attachment is not an error; the page reports it.
-pub fn write(document: &ReportDocument, dir: &Path, out: impl Write) -> io::Result<()> {
-    write_with_sources(document, dir, &|_| None, out)
-}
-
 /// Returns the text of a scenario file or a guest's source file that a report names, if it is in memory.
 pub type LoadedSources<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
-/// Like [`write()`], but opens only the scenario files that `loaded` lacks.
+/// Writes a document as an HTML page. It reads the scenario files that `loaded` lacks, and attachments such
+/// as the event log from `dir`, which should be the page's own.
 ///
 /// # Errors
-/// See [`write()`].
-pub fn write_with_sources(
+/// Returns any I/O error from `out`. An unreadable attachment is not an error; the page reports it.
+pub fn write(
     document: &ReportDocument,
     dir: &Path,
     loaded: LoadedSources<'_>,

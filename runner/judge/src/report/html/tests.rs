@@ -12,7 +12,7 @@ use super::{MAX_BYTES, MAX_MARKS, SCRIPT, STYLE, write};
 
 fn page(document: &ReportDocument, dir: &Path) -> String {
     let mut bytes = Vec::new();
-    write(document, dir, &mut bytes).expect("writing to a Vec cannot fail");
+    write(document, dir, &|_| None, &mut bytes).expect("writing to a Vec cannot fail");
     String::from_utf8(bytes).expect("a page is UTF-8")
 }
 

@@ -3,8 +3,7 @@
 
 use super::style::{TerminalStyle, TextRole};
 use crate::outcome::event::{RunEvent, RunEventKind};
-use crate::outcome::finding::ANOMALY;
-use crate::outcome::finding::{FaultSchedule, Finding, PROGRAM_OUTPUT};
+use crate::outcome::finding::{ANOMALY, FaultSchedule, Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;

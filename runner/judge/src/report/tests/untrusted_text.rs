@@ -115,12 +115,12 @@ fn markup(markdown: &str) -> String {
 fn markdown(document: &ReportDocument) -> String {
     let report = &document.reports[1];
     let triage = TriageReport::new(report, &report.findings[0], Some(&report.notes[0]), &[]);
-    github::summary(document) + &triage.unwrap().markdown()
+    github::summary(document) + &triage.unwrap().markdown(&Default::default())
 }
 
 fn page(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
-    html::write(document, Path::new("nowhere"), &mut bytes).unwrap();
+    html::write(document, Path::new("nowhere"), &|_| None, &mut bytes).unwrap();
     String::from_utf8(bytes).unwrap()
 }
 

@@ -12,7 +12,6 @@ pub const FOLLOWER_SET: &str = "role:follower";
 
 /// A role that at most one node has at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RoleSpec {
     /// The name of the set of the nodes that can have it.
     pub on: String,

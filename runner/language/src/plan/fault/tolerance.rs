@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a system promises to survive, where that is more than a kind of fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct FaultSizes {
     /// The largest rate error of a clock, in parts per billion.
     pub drift_ppb: u64,
@@ -19,7 +18,6 @@ pub struct FaultSizes {
 
 /// Two versions that may run side by side.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Upgrade {
     /// The guest with which nodes start.
     pub old: String,

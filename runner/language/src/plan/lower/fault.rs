@@ -8,9 +8,9 @@ use super::enums::variant;
 use super::property::wants_service_checks;
 use super::{Lowerer, clip};
 use crate::plan::ModelRule;
-use crate::plan::fault::{FaultBudget, FaultVariations, WriteSurge};
 use crate::plan::fault::{
-    FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
+    FaultBudget, FaultEffect, FaultPlan, FaultSpec, FaultTrigger, FaultVariations, ScheduledFaults,
+    TriggerSignal, WriteSurge,
 };
 use crate::plan::model::DurationRange;
 use crate::plan::workload::{RECOVERY_NS, SYSTEM_NODES};

@@ -5,13 +5,12 @@ use serde::Deserialize;
 use super::enums::{choice, variant};
 use super::files::PathKind;
 use super::{Lowerer, clip, image, sorted};
-use crate::plan::ModelRule;
 use crate::plan::container::ContainerSpec;
-use crate::plan::entry_problem;
 use crate::plan::model::{
     AddedFile, Artifact, GuestSource, GuestSpec, ReadinessProbe, RestartPolicy,
 };
 use crate::plan::user::GuestUser;
+use crate::plan::{ModelRule, entry_problem};
 use crate::scenario::block::{GUEST_SOURCE_KEYS, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;

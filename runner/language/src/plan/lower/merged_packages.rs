@@ -119,7 +119,7 @@ mod tests {
     use std::path::Path;
 
     use crate::plan::guest::GuestSource;
-    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::plan::{NameOnlyResolver, compile_all, sample_plan};
     use crate::scenario::load_text;
     use crate::scenario::source::ScenarioSyntax;
 
@@ -135,9 +135,7 @@ mod tests {
             node "b" { guest "cache"; guest "script" }
             node "c" { guest "alone"; disk "data" size="1GiB" filesystem="xfs" mount="/data" }
         }"#;
-        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "a.kdl", Path::new(""));
-        let compiled = compile_all(&mut loaded, &NameOnlyResolver);
-        let packages = |guest: &str| match &compiled[0].plan.guests[guest].program {
+        let packages = |guest: &str| match &sample_plan(text).guests[guest].program {
             GuestSource::Packages { packages, .. } => packages.join(" "),
             other => panic!("{other:?}"),
         };

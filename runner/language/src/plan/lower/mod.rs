@@ -44,13 +44,12 @@ use super::fault::ActionSpec;
 use super::model::{DrawnSettings, FORMAT, GuestSpec, Plan, ProcessSpec};
 use super::{CompiledPlan, PlanOrigins, ScenarioLocation};
 use crate::plan::ModelRule;
-use crate::scenario::Scenario;
 use crate::scenario::block::ScenarioBlock;
-use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::{SourceFile, SourceMap, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::wording::clipped;
+use crate::scenario::{Scenario, codes};
 
 /// The symbol table entry of a node, used to resolve selectors and references.
 struct NodeSymbol {
@@ -104,8 +103,10 @@ pub(super) struct Lowerer<'a> {
     model: u32,
 }
 
-/// Lowers one scenario.
-pub(super) fn lower(
+/// Like [`compile`](super::compile), with the machine model to use if the scenario pins none. To compare a
+/// scenario with a stored plan, pass that plan's model, because models lower some keys differently.
+#[must_use]
+pub fn compile_with_model(
     scenario: &Scenario,
     sources: &SourceMap,
     files: &dyn ArtifactResolver,

@@ -340,22 +340,7 @@ impl Lowerer<'_> {
         };
         let name = hub.value.to_owned();
         match self.node_index.get(&name) {
-            None => {
-                let known: Vec<String> = self
-                    .nodes
-                    .iter()
-                    .take(200)
-                    .map(|n| n.name.clone())
-                    .collect();
-                let known: Vec<&str> = known.iter().map(String::as_str).collect();
-                self.report_undefined(
-                    "node",
-                    &name,
-                    hub.span,
-                    &known,
-                    self.nodes.first().map(|n| n.span),
-                );
-            }
+            None => self.report_undefined_node(&name, hub.span),
             Some(index) if !self.nodes[*index].networks.iter().any(|n| n == network) => {
                 let node = self.nodes[*index].span;
                 self.push(

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use super::Lowerer;
 use super::enums::{choice, variant};
-use crate::plan::ModelRule;
-use crate::plan::compat;
 use crate::plan::container::ImageFacts;
 use crate::plan::explore::SiteFilter;
 use crate::plan::model::{
@@ -14,11 +12,11 @@ use crate::plan::model::{
     InterleaveSpec, IslandSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal,
     ShardBy, ShardSpec, StartCrash, StartSpec,
 };
+use crate::plan::{ModelRule, compat};
 use crate::scenario::block::{FieldValue, ScenarioBlock};
-use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
-use crate::scenario::vocab;
+use crate::scenario::{codes, vocab};
 
 /// Images that were not made for Antithesis rarely call `setup_complete`, even if tests are added to them.
 const SETUP_GRACE_NS: u64 = 30_000_000_000;

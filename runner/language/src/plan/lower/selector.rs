@@ -399,16 +399,15 @@ impl Lowerer<'_> {
         if self.nodes.is_empty() {
             return None;
         }
-        let known: Vec<String> = self
-            .nodes
-            .iter()
-            .take(200)
-            .map(|n| n.name.clone())
-            .collect();
-        let known: Vec<&str> = known.iter().map(String::as_str).collect();
-        let defined = self.nodes.first().map(|n| n.span);
-        self.report_undefined("node", text, word.span, &known, defined);
+        self.report_undefined_node(text, word.span);
         None
+    }
+
+    pub(super) fn report_undefined_node(&mut self, name: &str, span: Span) {
+        let known = Vec::from_iter(self.nodes.iter().take(200).map(|node| node.name.clone()));
+        let known = Vec::from_iter(known.iter().map(String::as_str));
+        let defined = self.nodes.first().map(|node| node.span);
+        self.report_undefined("node", name, span, &known, defined);
     }
 
     /// Reads a node count, where `minority` means the largest number below half of all nodes.
@@ -445,11 +444,8 @@ impl Lowerer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
 
-    use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::scenario::load_text;
-    use crate::scenario::source::ScenarioSyntax;
+    use crate::plan::sample_plan;
 
     #[test]
     fn the_name_of_replicas_selects_all_of_them_unless_a_node_has_it() {
@@ -460,9 +456,7 @@ mod tests {
                     faults {{ at "1s" {{ kill "n" }} }}
                 }}"#
             );
-            let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "cast.kdl", Path::new(""));
-            let compiled = compile_all(&mut loaded, &NameOnlyResolver);
-            compiled[0].plan.node_sets["n"].clone()
+            sample_plan(&text).node_sets["n"].clone()
         };
         assert_eq!(selected(r#"node "n" replicas=2; node "m""#), ["n1", "n2"]);
         assert_eq!(selected(r#"node "n" replicas=2; node "n""#), ["n"]);

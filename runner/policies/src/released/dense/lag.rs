@@ -1,8 +1,7 @@
 //! Members that fall behind, and faults while they catch up.
 
 use crate::PolicyContext;
-use crate::released::aimed::AimedFaults;
-use crate::released::aimed::TrapPurpose;
+use crate::released::aimed::{AimedFaults, TrapPurpose};
 use chaosrun_faults::log_uniform_over;
 use chaosrun_vmm::trace::{CallPhase, CallTrap};
 
@@ -107,7 +106,7 @@ impl AimedFaults {
         let Some(laggard) = self.dense.lag.laggard else {
             return;
         };
-        if laggard.is_long && !cx.schedule.random.tape.hints().lag {
+        if laggard.is_long && !cx.schedule.random.tape.hints.lag {
             cx.end_fault(laggard.fault);
         }
         if cx.executor.active().contains_key(&laggard.fault) {
@@ -118,7 +117,7 @@ impl AimedFaults {
         self.dense.phase = DensePhase::Resting {
             until_ns: at + (at - laggard.since_ns) + CATCH_UP_NS,
         };
-        if cx.schedule.random.stream(SEQUENCE).below(2) == 0 {
+        if cx.stream(SEQUENCE).below(2) == 0 {
             self.restart_peers(at, laggard.node, cx);
         }
         self.aim_at_catch_up(at, laggard.node, cx);
@@ -156,7 +155,7 @@ impl AimedFaults {
         };
         let mut nodes = self.step_targets(at, step, cx);
         let mut trap = CallTrap::default();
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         trap.phase = [CallPhase::Before, CallPhase::After][stream.below(2) as usize];
         let aim = stream.below(8);
         match aim {

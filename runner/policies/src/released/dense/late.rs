@@ -58,7 +58,7 @@ impl AimedFaults {
         self.dense.overlapped.insert(fault);
         let steps = [DenseStep::Partition, DenseStep::Pause, DenseStep::Crash];
         let mut next = self.draw_dense_step(at, &steps, cx);
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         if next.is_some() && stream.below(4) == 0 {
             next = None;
         }
@@ -116,7 +116,7 @@ impl AimedFaults {
     }
 
     fn release_late_message(&mut self, at: u64, fault: u64, cx: &mut PolicyContext<'_, '_>) {
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         if stream.below(2) == 0 {
             return cx.end_fault(fault);
         }

@@ -6,8 +6,7 @@ use super::{DenseState, DenseStep, MS, PlannedStrike, Strike};
 use crate::PolicyContext;
 use crate::released::aimed::AimedFaults;
 use crate::released::dense::dense_style;
-use chaosrun_faults::draw_action_choice;
-use chaosrun_faults::log_uniform_over;
+use chaosrun_faults::{draw_action_choice, log_uniform_over};
 use chaosrun_language::plan::fault::{ActionUse, FaultEffect, FaultSpec};
 use chaosrun_language::scenario::vocab::Family;
 
@@ -74,13 +73,13 @@ impl AimedFaults {
             || outage.kind.is_some()
             || self.dense.serves_in_faults == Some(false)
             || !dense_style(cx).maintains
-            || cx.schedule.random.stream(SEQUENCE).below(4) == 0
+            || cx.stream(SEQUENCE).below(4) == 0
         {
             return None;
         }
-        let actions_left = cx.schedule.random.stream(SEQUENCE).below(MAX_ACTIONS);
+        let actions_left = cx.stream(SEQUENCE).below(MAX_ACTIONS);
         let mut maintenance = self.draw_action(at, outage.node, actions_left, cx)?;
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         // Hooks act as soon as a failover begins, when the old leader may still be ahead of the new one.
         if stream.below(2) == 0 {
             maintenance.state = ActionState::Early {
@@ -108,7 +107,7 @@ impl AimedFaults {
             .index
             .node_set(&cx.plan.faults.actions.get(id)?.on);
         targets.retain(|node| *node != absent);
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         *choice = Some(draw_action_choice(stream));
         let target = *targets.get(stream.below(targets.len() as u64) as usize)?;
         Some(Maintenance {
@@ -172,7 +171,7 @@ impl AimedFaults {
     ) -> Option<Maintenance> {
         let id = cx.executor.next_fault_id();
         let has_started = cx.try_start_on(maintenance.target, &maintenance.action);
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let quarters = if is_retry {
             3
         } else {
@@ -211,7 +210,7 @@ impl AimedFaults {
             return self.await_recovery(at);
         };
         let node = match cx.schedule.roles.holders().first() {
-            Some(&leader) if cx.schedule.random.stream(SEQUENCE).below(3) != 0 => leader,
+            Some(&leader) if cx.stream(SEQUENCE).below(3) != 0 => leader,
             _ => target,
         };
         self.strike_as_planned(at, PlannedStrike::drawn(step, node), cx);

@@ -74,8 +74,7 @@ impl AimedFaults {
             self.aim_next_fault(at, cx);
         } else if !has_workloads && !cx.executor.acknowledgements.has_any() {
             let (min_ns, max_ns) = BLIND_REST_NS;
-            let until_ns =
-                at + log_uniform_over(cx.schedule.random.stream(SEQUENCE), min_ns, max_ns);
+            let until_ns = at + log_uniform_over(cx.stream(SEQUENCE), min_ns, max_ns);
             self.dense.phase = DensePhase::Resting { until_ns };
         } else if is_overdue && has_workloads && cx.executor.is_short() {
             // Another crash could revive a stuck system or server, and so hide it from the final checks.

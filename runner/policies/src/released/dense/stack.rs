@@ -5,8 +5,7 @@
 
 use crate::PolicyContext;
 use crate::released::aimed::AimedFaults;
-use chaosrun_faults::log_uniform_over;
-use chaosrun_faults::mounted_disk;
+use chaosrun_faults::{log_uniform_over, mounted_disk};
 use std::collections::BTreeMap;
 
 use chaosrun_vmm::tape::Stream;
@@ -96,7 +95,7 @@ impl AimedFaults {
     pub(super) fn rest_stack(&mut self, at: u64, cx: &mut PolicyContext<'_, '_>) {
         let rest_ns = match self.dense.stack.rests {
             0 => FIRST_REST_NS,
-            _ => log_uniform_over(cx.schedule.random.stream(SEQUENCE), REST_NS.0, REST_NS.1),
+            _ => log_uniform_over(cx.stream(SEQUENCE), REST_NS.0, REST_NS.1),
         };
         self.dense.stack.rests += 1;
         self.dense.phase = DensePhase::Resting {
@@ -115,7 +114,7 @@ impl AimedFaults {
         let mut routes = Vec::from_iter(self.dense.sites.by_route(step));
         routes.retain(|(route, _)| targets.contains(&route.node()));
         let tries = &self.dense.stack.tries;
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let mut ordered = Vec::new();
         while !routes.is_empty() {
             let weights = Vec::from_iter(routes.iter().map(|(route, _)| {
@@ -161,11 +160,7 @@ impl AimedFaults {
             DenseStep::Operation => &OPERATION_SKIPS,
             _ => &SKIPS,
         };
-        skips[cx
-            .schedule
-            .random
-            .stream(SEQUENCE)
-            .below(skips.len() as u64) as usize]
+        skips[cx.stream(SEQUENCE).below(skips.len() as u64) as usize]
     }
 
     /// Draws how long an outage lasts: mostly for a timeout and the start of a retry.
@@ -174,7 +169,7 @@ impl AimedFaults {
         longest_ns: u64,
         cx: &mut PolicyContext<'_, '_>,
     ) -> u64 {
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let ns = match stream.below(SHORT_OUTAGE_ODDS) {
             0 => log_uniform_over(stream, 50 * MS, 1_000 * MS),
             _ => {

@@ -1,8 +1,7 @@
 //! The kinds of faults of a dense timeline, their shares, and their durations.
 
-use crate::PolicyContext;
-use crate::is_crash;
 use crate::released::aimed::AimedFaults;
+use crate::{PolicyContext, is_crash};
 use chaosrun_chance::Chance;
 use chaosrun_faults::log_uniform_over;
 use chaosrun_vmm::tape::fault_stream;
@@ -242,7 +241,7 @@ impl AimedFaults {
             weight * factor
         }));
         let total: u64 = weights.iter().sum();
-        let mut drawn = (total > 0).then(|| cx.schedule.random.stream(SEQUENCE).below(total))?;
+        let mut drawn = (total > 0).then(|| cx.stream(SEQUENCE).below(total))?;
         for (&step, weight) in steps.iter().zip(weights) {
             match drawn.checked_sub(weight) {
                 Some(rest) => drawn = rest,
@@ -300,7 +299,7 @@ impl AimedFaults {
         });
         if step == DenseStep::PowerLoss
             && !at_call.is_empty()
-            && cx.schedule.random.stream(SEQUENCE).below(ALL_NODES_ODDS) == 0
+            && cx.stream(SEQUENCE).below(ALL_NODES_ODDS) == 0
         {
             return at_call;
         }
@@ -326,7 +325,7 @@ impl AimedFaults {
     pub(super) fn maybe_join(&mut self, at: u64, cx: &mut PolicyContext<'_, '_>) {
         let mut permits = (0..cx.plan.nodes.len()).flat_map(|node| self.permits(at, node, cx));
         if let Some(permit) = permits.find(|permit| permit.kind == JOIN)
-            && cx.schedule.random.stream(SEQUENCE).below(JOIN_ODDS) == 0
+            && cx.stream(SEQUENCE).below(JOIN_ODDS) == 0
             && let Some(join) = self.use_permit(SEQUENCE, permit, cx)
         {
             cx.try_start(&join);
@@ -356,8 +355,8 @@ impl AimedFaults {
         let longest_ns = self.longest_ns(at, permit, cx);
         let is_outage = matches!(planned.step, DenseStep::Partition | DenseStep::Pause);
         let is_slow_disk = matches!(fault.action, FaultEffect::Disk(DiskAction::DiskSlow { .. }));
-        let is_drawn_near = (is_outage || is_slow_disk)
-            && cx.schedule.random.stream(SEQUENCE).below(NEAR_TIMEOUT_ODDS) == 0;
+        let is_drawn_near =
+            (is_outage || is_slow_disk) && cx.stream(SEQUENCE).below(NEAR_TIMEOUT_ODDS) == 0;
         if cx.schedule.index.is_stack && is_outage && fault.duration.is_some() {
             let ns = self
                 .draw_stack_outage(longest_ns, cx)
@@ -377,7 +376,7 @@ impl AimedFaults {
                 if permit.generator().is_some() =>
             {
                 *by = (ns, ns).into();
-                disks.times = Some(cx.schedule.random.stream(SEQUENCE).range(1, 3));
+                disks.times = Some(cx.stream(SEQUENCE).range(1, 3));
                 (longest_ns.min(3 * ns), true)
             }
             _ if !is_outage || fault.duration.is_none() => return false,
@@ -404,9 +403,7 @@ impl AimedFaults {
             ) => {
                 let max_ns = permit.duration.max_ns;
                 (
-                    cx.schedule
-                        .random
-                        .stream(SEQUENCE)
+                    cx.stream(SEQUENCE)
                         .range(max_ns / 4, max_ns + max_ns / 4)
                         .min(max_ns),
                     true,
@@ -431,7 +428,7 @@ impl AimedFaults {
     ) {
         if first.kind.is_some()
             || !self.dense.planned.is_empty()
-            || cx.schedule.random.stream(SEQUENCE).below(2) == 0
+            || cx.stream(SEQUENCE).below(2) == 0
         {
             return;
         }
@@ -442,8 +439,6 @@ impl AimedFaults {
                 .any(|permit| permit.kind == kind)
             {
                 let place = cx
-                    .schedule
-                    .random
                     .stream(SEQUENCE)
                     .below(self.dense.planned.len() as u64 + 1);
                 self.dense.planned.insert(
@@ -472,7 +467,7 @@ impl AimedFaults {
             None => 4,
             Some(false) => 1,
         };
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         match stream.below(16) < sixteenths {
             true if self.dense.serves_in_faults == Some(false) => max_ns,
             true => longest_ns,
@@ -493,12 +488,7 @@ impl AimedFaults {
         if let Some(kind) = planned.kind {
             faults.retain(|it| matches!(it, SiteFault::Permitted(permit) if permit.kind == kind));
         }
-        let chosen = *faults.get(
-            cx.schedule
-                .random
-                .stream(SEQUENCE)
-                .below(faults.len() as u64) as usize,
-        )?;
+        let chosen = *faults.get(cx.stream(SEQUENCE).below(faults.len() as u64) as usize)?;
         let maintenance = self.draw_maintenance(at, planned, cx);
         self.dense.allows_partial =
             step == DenseStep::Partition && planned.kind.is_none() && maintenance.is_none();
@@ -522,9 +512,9 @@ impl AimedFaults {
         // At a flush, half of the power losses get a drawn state of the disk, and the rest lose all its
         // writes.
         if let Some(event) = call
-            && cx.schedule.random.stream(SEQUENCE).below(2) == 0
+            && cx.stream(SEQUENCE).below(2) == 0
         {
-            let state = cx.schedule.random.stream(SEQUENCE).any();
+            let state = cx.stream(SEQUENCE).any();
             self.set_crash_state(&mut fault, event, state, cx);
         } else if let FaultEffect::Node(NodeAction::PowerLoss { torn, keep, .. }) =
             &mut fault.action
@@ -538,7 +528,7 @@ impl AimedFaults {
         let overlaps = dense_style(cx).overlaps;
         if matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
             && has_several_servers(cx)
-            && cx.schedule.random.stream(SEQUENCE).below(8) < overlaps
+            && cx.stream(SEQUENCE).below(8) < overlaps
         {
             self.dense.overlapped_crash_ns = Some(at);
         }
@@ -568,7 +558,7 @@ impl AimedFaults {
     ) -> Strike {
         let is_outage = matches!(step, DenseStep::Partition | DenseStep::Pause);
         let is_stack = cx.schedule.index.is_stack;
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let reactions =
             (is_outage && stream.below(REACTION_ODDS) == 0).then(|| stream.range(1, MAX_REACTIONS));
         let mut draw_or_zero =

@@ -51,7 +51,7 @@ impl AimedFaults {
         if timeouts.is_empty() {
             return None;
         }
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         let timeout_ns = timeouts[stream.below(timeouts.len() as u64) as usize];
         Some(timeout_ns / 100 * stream.range(NEAR_PERCENT.0, NEAR_PERCENT.1))
             .filter(|ns| *ns <= max_ns)
@@ -79,7 +79,7 @@ impl AimedFaults {
             return;
         };
         if cx.executor.nodes().drift(node) == 0
-            && cx.schedule.random.stream(SEQUENCE).below(2) == 0
+            && cx.stream(SEQUENCE).below(2) == 0
             && let Some(mut drift) = self.use_permit(SEQUENCE, permit, cx)
             && let FaultEffect::Clock(ClockAction::ClockDrift { by_ppb, .. }) = &mut drift.action
         {
@@ -91,7 +91,7 @@ impl AimedFaults {
 
     /// Lets half of the outages near a timeout recur, before the system has settled.
     pub(super) fn plan_row(&mut self, outage: PlannedStrike, cx: &mut PolicyContext<'_, '_>) {
-        let stream = cx.schedule.random.stream(SEQUENCE);
+        let stream = cx.stream(SEQUENCE);
         if self.dense.planned.is_empty() && stream.below(2) == 0 {
             self.dense.planned = vec![outage; stream.range(1, MAX_REPEATS) as usize];
         }
@@ -106,10 +106,6 @@ impl AimedFaults {
             .planned
             .last()
             .filter(|next| next.step != DenseStep::Rolling)?;
-        Some(log_uniform_over(
-            cx.schedule.random.stream(SEQUENCE),
-            GAP_NS.0,
-            GAP_NS.1,
-        ))
+        Some(log_uniform_over(cx.stream(SEQUENCE), GAP_NS.0, GAP_NS.1))
     }
 }

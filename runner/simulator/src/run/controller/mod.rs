@@ -39,11 +39,10 @@ use super::peaks::PeakTracker;
 use crate::outcome::RunEvent;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
-use crate::property::MAJORITY_EVENT;
 use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, RunPhase,
 };
-use crate::property::{CheckResult, Checkers};
+use crate::property::{CheckResult, Checkers, MAJORITY_EVENT};
 use chaosrun_faults::{
     CommandResult, FaultAction, FaultExecutor, FaultLedger, FaultTransition, class_for_checkers,
 };

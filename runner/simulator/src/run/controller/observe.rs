@@ -3,8 +3,9 @@
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;
-use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE, OUTPUT_EVENT, PORTS_EVENT, SUITE_EVENT};
-use chaosrun_protocol::setup::{SERVER_EVENT, WORKLOAD_EVENT};
+use chaosrun_protocol::setup::{
+    BY_PROBE, CHOOSING_STAGE, OUTPUT_EVENT, PORTS_EVENT, SERVER_EVENT, SUITE_EVENT, WORKLOAD_EVENT,
+};
 use chaosrun_vmm::machine::{MachineEvent, MachineStop};
 use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! The crash in a node's first start. The fault injector begins only once the cluster is ready.
 
-use chaosrun_faults::completeness_result;
+use chaosrun_faults::{FaultAction, FaultTransition, completeness_result};
 use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap, TRAP_STOP_NS};
 use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
@@ -9,7 +9,6 @@ use crate::outcome::Verdict;
 use crate::outcome::event::InjectedFault;
 use crate::property::CheckResult;
 use crate::run::outcome::RunEndReason;
-use chaosrun_faults::{FaultAction, FaultTransition};
 
 /// The ID of the trap and of the fault, which the injector never reaches.
 const CRASH_ID: u64 = 1 << 62;

@@ -11,9 +11,7 @@ use chaosrun_vmm::world::WorldEventKind;
 
 use super::*;
 use crate::outcome::model::Verdict;
-use crate::plan::{NameOnlyResolver, compile_all};
-use crate::scenario::load_text;
-use crate::scenario::source::ScenarioSyntax;
+use crate::plan::sample_plan;
 
 const MS: u64 = 1_000_000;
 /// The longest window of the fake world.
@@ -57,15 +55,7 @@ const SCENARIO: &str = r#"scenario "m" schema=1 {
 "#;
 
 fn plan() -> Plan {
-    let mut loaded = load_text(
-        SCENARIO,
-        ScenarioSyntax::Kdl,
-        "m.kdl",
-        std::path::Path::new(""),
-    );
-    let mut plans = compile_all(&mut loaded, &NameOnlyResolver);
-    assert_eq!(plans.len(), 1, "{:?}", loaded.diags);
-    plans.remove(0).plan
+    sample_plan(SCENARIO)
 }
 
 /// The end time and the events of one window.

@@ -264,10 +264,8 @@ pub fn flood_errors(plan: &Plan, dropped: &[u64], counters: &WorldCounters) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::plan::sample_plan;
     use crate::run::logs::console::ConsoleReader;
-    use crate::scenario::load_text;
-    use crate::scenario::source::ScenarioSyntax;
 
     /// Why a run with this property and this console output is inconclusive.
     fn loss_reason(property: &str, output: &str) -> Option<String> {
@@ -276,13 +274,7 @@ mod tests {
                 guest "app" binary="app"; node "n" {{ guest "app"; }}; properties {{ {property}; }}
             }}"#
         );
-        let mut loaded = load_text(
-            &text,
-            ScenarioSyntax::Kdl,
-            "e.kdl",
-            std::path::Path::new(""),
-        );
-        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let plan = sample_plan(&text);
         let mut lost = LostEvidence::new(&plan);
         ConsoleReader::new("n").push(0, output.as_bytes(), |line| lost.console_line(0, line));
         let mut results = Vec::new();

@@ -42,7 +42,7 @@ impl SearchStage for DenseStage {
         let number = portfolio.stats.get(name).map_or(0, |stats| stats.branches) + planned as u64;
         let mut branch = search.whole_run(name);
         branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
-        let mut hints = branch.tape.hints();
+        let hints = &mut branch.tape.hints;
         hints.dense = true;
         hints.bursts = portfolio.has_workloads && number % FULL_LOAD_EVERY != FULL_LOAD_EVERY - 1;
         hints.vary = portfolio.uses(SearchTechnique::Environment)
@@ -67,7 +67,6 @@ impl SearchStage for DenseStage {
             let until_ns = round_up(settings.quiet_ns.saturating_add(PROBE_NS), settings.grid_ns);
             branch.until_ns = branch.until_ns.min(until_ns);
         }
-        branch.tape.set_hints(hints);
         branch.into()
     }
 

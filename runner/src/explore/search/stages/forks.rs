@@ -4,7 +4,6 @@
 //! seconds without any novelty, and need runs that continue regardless. So each strategy has a stage of
 //! either kind.
 
-use chaosrun_policies::TapePolicy;
 use chaosrun_vmm::tape::{Stream, Tape};
 use serde::{Deserialize, Serialize};
 
@@ -126,7 +125,7 @@ impl Search {
         }
         let mut tape = strategy.mutate(&tape, draws);
         if strategy == Strategy::Pct {
-            tape.set_pct_steps(pct_pass.map_or(0, |(_, steps)| steps));
+            tape.hints.steps = Some(pct_pass.map_or(0, |(_, steps)| steps));
         }
         self.branch(from, tape, strategy, long_run)
     }

@@ -77,7 +77,7 @@ impl Search {
         new_edges: u64,
     ) -> Option<TreeNodeId> {
         let lag = &mut self.portfolio.lag;
-        if !branch.tape.hints().lag {
+        if !branch.tape.hints.lag {
             let root = lag.roots.iter_mut().find(|root| root.node == branch.from)?;
             root.new_edges = root.new_edges.saturating_add(new_edges);
             return None;
@@ -119,12 +119,11 @@ impl LagStage {
         branch.tape = parent.tape.clone();
         if branch.from == ROOT {
             branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
-            let mut hints = branch.tape.hints();
+            let hints = &mut branch.tape.hints;
             hints.dense = true;
             hints.bursts = true;
             hints.lag = true;
             hints.quiet_after_ns = Some(MAX_EXTENSION_NS);
-            branch.tape.set_hints(hints);
         }
         let end_ns = search.tree.get(ROOT).at_ns + LAGS_NS[parent.depth as usize];
         branch.until_ns = end_ns
@@ -160,10 +159,8 @@ impl SearchStage for LagStage {
         let faults_ns = root.at_ns - search.tree.get(ROOT).at_ns + FAULTS_NS;
         branch.from = from;
         branch.tape = Strategy::Fresh.mutate(&root.tape, draws);
-        let mut hints = branch.tape.hints();
-        hints.lag = false;
-        hints.quiet_after_ns = Some(faults_ns);
-        branch.tape.set_hints(hints);
+        branch.tape.hints.lag = false;
+        branch.tape.hints.quiet_after_ns = Some(faults_ns);
         let quiet_ns = settings.end_ns.saturating_sub(settings.quiet_ns);
         branch.until_ns = (root.at_ns + faults_ns).saturating_add(quiet_ns);
         branch.into()

@@ -57,7 +57,7 @@ impl SearchStage for SeedStage {
         let mut branch = search.whole_run(self.name());
         branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
         branch.is_extra = portfolio.is_exhaustive;
-        let mut hints = branch.tape.hints();
+        let hints = &mut branch.tape.hints;
         hints.sequences = *self == Self::Sequences;
         hints.calm = *self == Self::Calm;
         hints.vary = match self {
@@ -68,7 +68,6 @@ impl SearchStage for SeedStage {
             Self::Calm => draws.below(FIXED_ENVIRONMENT_ODDS) == 0,
             Self::Plain => false,
         };
-        branch.tape.set_hints(hints);
         // A healthy cluster executes the most instructions and shows the least.
         if *self != Self::Plain && !portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0 {
             let until_ns = round_up(settings.quiet_ns.saturating_add(PROBE_NS), settings.grid_ns);

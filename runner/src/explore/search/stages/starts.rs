@@ -92,11 +92,8 @@ impl SearchStage for StartStage {
             });
             crashes.extend(next.filter(|next| next.after_sync <= MAX_SYNCS));
             // What the crash has broken shows soon after the start.
-            let mut hints = branch.tape.hints();
-            hints.quiet_after_ns = hints
-                .quiet_after_ns
-                .map(|load_ns| load_ns.min(PROBE_NS / 4));
-            branch.tape.set_hints(hints);
+            let load_ns = &mut branch.tape.hints.quiet_after_ns;
+            *load_ns = load_ns.map(|load_ns| load_ns.min(PROBE_NS / 4));
             if !search.portfolio.needs_final_reads {
                 branch.until_ns = branch
                     .until_ns
@@ -115,9 +112,7 @@ impl SearchStage for StartStage {
 
 #[cfg(test)]
 mod tests {
-    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
-    use chaosrun_language::scenario::load_text;
-    use chaosrun_language::scenario::source::ScenarioSyntax;
+    use chaosrun_language::plan::sample_plan;
 
     use super::*;
 
@@ -133,8 +128,7 @@ mod tests {
                     faults {{ {faults} }}
                 }}"#
             );
-            let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-            let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+            let plan = sample_plan(&text);
             let crashes = StartStage::first_crashes(&plan, is_selected);
             Vec::from_iter(
                 crashes

@@ -94,11 +94,6 @@ impl BlockState {
         due.any(|(_, request)| request.is_flush())
     }
 
-    /// The number of in-flight requests.
-    pub fn pending(&self) -> usize {
-        self.pending.len()
-    }
-
     /// Drops the in-flight requests, which a stopped or failed device cannot complete.
     pub(super) fn reset_pending(&mut self) {
         self.pending.clear();

@@ -384,7 +384,7 @@ fn only_model_2_advertises_a_segment_size_and_its_largest_request_fits() {
             disks: &disks,
             ..VirtioDeviceSet::default()
         };
-        let state = VirtioState::for_model(&parts, model);
+        let state = VirtioState::new(&parts, model);
         let offered = state.read(0, 0x10, 4) & SIZE_MAX != 0;
         (offered, state.read(0, 0x108, 4), state.read(0, 0x10c, 4))
     };

@@ -226,12 +226,13 @@ pub struct VirtioFixture {
 impl VirtioFixture {
     pub fn new(console: bool, entropy: bool, disks: Vec<VirtualDisk>, nics: usize) -> Self {
         let nics: Vec<[u8; 6]> = (0..nics).map(|nic| [2, 0, 0, 0, 0, nic as u8]).collect();
-        let state = VirtioState::new(&VirtioDeviceSet {
+        let parts = VirtioDeviceSet {
             console,
             entropy,
             disks: &disks,
             nics: &nics,
-        });
+        };
+        let state = VirtioState::new(&parts, crate::model::MachineModel::V1);
         Self {
             ram: GuestRam::new(4 << 20).unwrap(),
             state,

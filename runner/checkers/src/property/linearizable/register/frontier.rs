@@ -53,12 +53,6 @@ impl SlotSet {
         self
     }
 
-    /// Whether the set is empty.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0 == [0; WORDS]
-    }
-
     /// The number of slots in the set.
     #[must_use]
     pub fn count(&self) -> u32 {

@@ -1,9 +1,7 @@
 //! Tests of which nodes count as failed to start and which are still waited for.
 
 use super::*;
-use crate::plan::{NameOnlyResolver, compile};
-use crate::scenario::load_text;
-use crate::scenario::source::ScenarioSyntax;
+use crate::plan::sample_plan;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -14,25 +12,7 @@ fn monitor(ready: &str) -> StartupMonitor {
          node \"n1\" \"n2\" {{ guest \"a\"; guest \"b\" }}\n node \"bare\"\n \
          {ready}\n run duration=\"1s\"\n}}\n"
     );
-    let mut loaded = load_text(
-        &text,
-        ScenarioSyntax::Kdl,
-        "p.kdl",
-        std::path::Path::new(""),
-    );
-    let scenario = loaded
-        .scenarios
-        .first()
-        .expect("the text has a scenario")
-        .clone();
-    let plan = compile(
-        &scenario,
-        &loaded.sources,
-        &NameOnlyResolver,
-        &mut loaded.diags,
-    )
-    .plan;
-    assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+    let plan = sample_plan(&text);
     StartupMonitor::new(&plan)
 }
 
