@@ -20,7 +20,7 @@ CHANGES = [
         'self.tape.stream(&fault_stream(&format!("{name}/changed")))',
     ),
     # The pace of dense timelines.
-    ("runner/policies/src/released/dense.rs", "const TICK_NS: u64 = 10 * MS;", "const TICK_NS: u64 = 20 * MS;"),
+    ("runner/policies/src/released/dense.rs", "TICK_NS: u64 = 10 * MS;", "TICK_NS: u64 = 20 * MS;"),
     # The call that a trigger waits for, which is how a minimized finding names its fault.
     ("runner/policies/src/schedule/calls.rs", "call.nth.saturating_sub(1)", "call.nth"),
 ]

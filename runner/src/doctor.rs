@@ -35,8 +35,7 @@ pub fn diagnose(program: &Path) -> HostDiagnosis {
     run_probes(program, doctor::names(), |_| false)
 }
 
-/// The running executable. It can run probes only if it is chaosrun itself, so this function and
-/// those that use it are not for library users.
+/// The running executable. It can run probes only if it is chaosrun itself.
 pub(crate) fn current_exe() -> Result<PathBuf, DoctorError> {
     std::env::current_exe().map_err(|source| DoctorError { source })
 }

@@ -34,6 +34,8 @@ impl RecordedFaults<'_> {
 struct Replay<'p> {
     until_ns: u64,
     reader: LogReader<'p>,
+    /// It only follows the nodes' roles until it takes over.
+    schedule: Box<Schedule<'p>>,
     /// Whether a timer ends a window when the policies take over.
     has_timer: bool,
 }
@@ -73,6 +75,7 @@ impl<'p> FaultInjector<'p> {
         let replay = Replay {
             until_ns: recorded.until_ns,
             reader: LogReader::new(recorded.log, recorded.until_ns),
+            schedule: Schedule::new(plan, tape).into(),
             has_timer: false,
         };
         Self::start(plan, tape, Chooser::Log(replay))
@@ -125,8 +128,10 @@ impl<'p> FaultInjector<'p> {
 
     /// Tells the policies what a node has done. `now` is `None` until all nodes are ready.
     pub fn observe(&mut self, now: Option<u64>, node: usize, output: GuestOutput<'_>) {
-        if let Chooser::Policies(policies) = &mut self.chooser {
-            policies.observe(now, node, output, &mut self.executor);
+        let (event, executor) = (PolicyEvent::Guest { node, output }, &mut self.executor);
+        match &mut self.chooser {
+            Chooser::Policies(policies) => policies.broadcast(now, event, executor),
+            Chooser::Log(replay) => replay.schedule.follow_replay(event, executor),
         }
     }
 
@@ -157,18 +162,21 @@ impl<'p> FaultInjector<'p> {
     }
 
     /// Stops following a recording, and lets today's policies choose the faults from `now` on. They know
-    /// which blocks of the plan have fired, and nothing else of the past.
+    /// the roles, and which blocks of the plan have fired, but nothing else of the past.
     pub fn hand_over(&mut self, now: u64) {
         self.catch_up();
         let Chooser::Log(replay) = &self.chooser else {
             return;
         };
         let mut schedule = Schedule::new(self.plan, self.executor.driver.tape());
+        schedule.roles = replay.schedule.roles.clone();
         schedule.recall(replay.reader.past());
         let mut policies = PolicySet::new(schedule, policies_for(self.plan));
         self.executor.cancel_requests(now);
         if now < self.executor.quiet_from_ns() {
             policies.broadcast(Some(now), PolicyEvent::Start, &mut self.executor);
+            let cx = &mut policies.schedule.context(now, &mut self.executor);
+            cx.reopen_followers(replay.reader.past());
         }
         self.chooser = Chooser::Policies(policies.into());
     }

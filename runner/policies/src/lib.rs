@@ -2,7 +2,7 @@
 //!
 //! A [`FaultPolicy`] turns observations into requests for the executor of `chaosrun-faults`. A recording
 //! stores those requests and replays without this crate's decisions, so a policy can change in any commit.
-//! The exception is [`released`]: the files of machine models 1 to 4 store no requests.
+//! The exception is [`released`]: the files of 355ac5a7 and earlier store no requests.
 //!
 //! A [`FaultInjector`] joins an executor with either the policies or a recording's log. As in the plan, times
 //! are nanoseconds since all nodes became ready.

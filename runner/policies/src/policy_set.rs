@@ -5,7 +5,7 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 
 use crate::released::ReleasedPolicies;
 use crate::schedule::Schedule;
-use crate::{CallWatch, FaultPolicy, GuestOutput, PolicyEvent};
+use crate::{CallWatch, FaultPolicy, PolicyEvent};
 
 #[derive(Clone)]
 pub(crate) struct PolicySet<'p> {
@@ -78,16 +78,6 @@ impl<'p> PolicySet<'p> {
         if new_faults {
             self.schedule.context(now, executor).reschedule_quiet();
         }
-    }
-
-    pub fn observe(
-        &mut self,
-        now: Option<u64>,
-        node: usize,
-        output: GuestOutput<'_>,
-        executor: &mut FaultExecutor<'p>,
-    ) {
-        self.broadcast(now, PolicyEvent::Guest { node, output }, executor);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The part of chaosrun that works while guests run: the run loop, the fault injector and the executor.
+//! The part of chaosrun that works while guests run: the run loop, and the executor of runs and branches.
 //! It is a crate of its own so that it can be optimized without the rest.
 //!
 //! This crate is internal to chaosrun, and can change in any commit.

@@ -272,14 +272,13 @@ impl FindingCandidate<'_> {
         let mut reproducer =
             minimized.map_or_else(|| self.unminimized(), |it| it.difference.clone());
         if reproducer.faults.is_none() {
-            let events = sweep.run_aside(sweep.images, &[(&plan, reproducer.seed)], |outcome| {
-                outcome.events
-            });
-            reproducer = with_faults_of(
-                reproducer,
-                &plan,
-                &events.into_iter().flatten().next().unwrap_or_default(),
-            );
+            let sweep = Sweep {
+                recorded: self.recorded,
+                ..sweep.clone()
+            };
+            let runs = sweep.run_aside(sweep.images, &[(&plan, reproducer.seed)], |it| it.events);
+            let events = runs.into_iter().flatten().next().unwrap_or_default();
+            reproducer = with_faults_of(reproducer, &plan, &events);
         }
         let mut test = RegressionTest::new(&plan, &self.property, reproducer.clone());
         let compiled = compile_derived(

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::property::PropertyCheck;
 use chaosrun_language::scenario::vocab::{FaultKind, NodeKind};
-use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+use chaosrun_outcome::outcome::model::{RunReport, Verdict};
 use chaosrun_outcome::outcome::text::line;
 use chaosrun_protocol::store::StoreCanary;
 
@@ -80,12 +80,7 @@ impl Sweep<'_> {
         })?;
         let mut report = self.empty_report(self.seeds[0]);
         report.exercised = account;
-        report.errors.push(ToolError {
-            cause: ErrorCause::Interrupted,
-            code: "chaosrun::explore::unjudged".to_owned(),
-            message,
-            help: Some(help.to_owned()),
-        });
-        Some(report.finish())
+        report.add_gap("chaosrun::explore::unjudged", message, Some(help));
+        Some(report)
     }
 }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use chaosrun_artifact::ArtifactError;
 use chaosrun_language::scenario::vocab::NEWEST_MODEL;
-use chaosrun_outcome::outcome::model::{ErrorCause, ToolError};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -323,16 +322,11 @@ fn with_gaps(results: RunResults, gaps: &[String]) -> RunResults {
     if let Some(last) = reports.last_mut()
         && !gaps.is_empty()
     {
-        last.errors.push(ToolError {
-            cause: ErrorCause::Interrupted,
-            code: "chaosrun::run::interrupted".to_owned(),
-            message: format!(
-                "only a part of the command was resumed: {}",
-                gaps.join("; ")
-            ),
-            help: None,
-        });
-        *last = last.clone().finish();
+        let message = format!(
+            "only a part of the command was resumed: {}",
+            gaps.join("; ")
+        );
+        last.add_gap("chaosrun::run::interrupted", message, None);
     }
     RunResults::new(reports, results.dirs, results.unwritten)
 }

@@ -14,7 +14,7 @@ use chaosrun_language::plan::default_explore;
 use chaosrun_language::plan::model::{
     CoverageSource, EngineSetting, ExploreMode, ExploreSpec, SearchTechnique,
 };
-use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_simulator::executor::TaskError;
 use chaosrun_simulator::host_memory::monitor::is_shortage;
@@ -410,13 +410,9 @@ fn strategies(sweep: &Sweep<'_>, explore: &ExploreSpec) -> Result<Vec<Strategy>,
 
 /// Keeps a search that ran out of memory from passing.
 fn mark_out_of_memory(report: &mut RunReport, reason: &str) {
-    report.errors.push(ToolError {
-        cause: ErrorCause::Interrupted,
-        code: "chaosrun::explore::out_of_memory".to_owned(),
-        message: format!("the search ended early: {reason}"),
-        help: Some("free some memory or use fewer jobs, then run `chaosrun resume`".to_owned()),
-    });
-    *report = report.clone().finish();
+    let message = format!("the search ended early: {reason}");
+    let help = "free some memory or use fewer jobs, then run `chaosrun resume`";
+    report.add_gap("chaosrun::explore::out_of_memory", message, Some(help));
 }
 
 /// Keeps a search from passing if it ran no branch, or never used a technique or sites that were selected.
@@ -460,11 +456,6 @@ fn mark_unexplored(
             }
         }
     };
-    report.errors.push(ToolError {
-        cause: ErrorCause::Interrupted,
-        code: "chaosrun::explore::no_branch".to_owned(),
-        message: format!("the search ended before it {missing}: {reason}"),
-        help: Some(help.to_owned()),
-    });
-    *report = report.clone().finish();
+    let message = format!("the search ended before it {missing}: {reason}");
+    report.add_gap("chaosrun::explore::no_branch", message, Some(help));
 }

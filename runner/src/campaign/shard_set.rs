@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use chaosrun_language::plan::Plan;
-use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_simulator::executor::batch::lock;
 use chaosrun_simulator::executor::{Executor, RequestQueue, Response, RunRequest};
 use chaosrun_simulator::run::RunEndReason;
@@ -260,13 +260,10 @@ impl ShardSet {
         }
         let first_seed = self.shards[0].manifest.settings.seeds.0;
         let mut last = reports.pop().unwrap_or_else(|| empty_report(first_seed));
-        last.errors.push(ToolError {
-            cause: ErrorCause::Interrupted,
-            code: "chaosrun::merge::incomplete".to_owned(),
-            message: gaps.join("; "),
-            help: Some("run those shards again, then merge again".to_owned()),
-        });
-        reports.push(last.finish());
+        let message = gaps.join("; ");
+        let help = "run those shards again, then merge again";
+        last.add_gap("chaosrun::merge::incomplete", message, Some(help));
+        reports.push(last);
     }
 }
 

@@ -29,6 +29,7 @@ impl Sweep<'_> {
         let task = |((plan, _), tape)| RunTask {
             plan,
             images,
+            recorded: self.recorded,
             ..self.cluster(tape).run_task()
         };
         let tasks = Vec::from_iter(runs.iter().copied().zip(&tapes).map(task));

@@ -1,6 +1,6 @@
 //! What it means for a sweep's verdict that some of its seeds were not run.
 
-use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_outcome::outcome::time::counted;
 
 use super::sweep::{Sweep, mark_interrupted};
@@ -28,13 +28,9 @@ impl Sweep<'_> {
             last.notes
                 .push(format!("{what} were not run because of --fail-fast"));
         } else if self.has_own_seeds() {
-            last.errors.push(ToolError {
-                cause: ErrorCause::Interrupted,
-                code: "chaosrun::run::interrupted".to_owned(),
-                message: format!("the time was up: {what} of the scenario were not run"),
-                help: Some("raise the budget, or choose seeds with `--seeds`".to_owned()),
-            });
-            *last = last.clone().finish();
+            let message = format!("the time was up: {what} of the scenario were not run");
+            let help = "raise the budget, or choose seeds with `--seeds`";
+            last.add_gap("chaosrun::run::interrupted", message, Some(help));
         } else {
             last.notes
                 .push(format!("{what} were not run because the time was up"));

@@ -593,13 +593,8 @@ fn take_unreached(outcome: &mut RunOutcome, decider: &str) -> Vec<SkippedPropert
 
 /// Adds an error saying that `what` was not run, so that the report cannot pass.
 pub(super) fn mark_interrupted(report: &mut RunReport, what: &str) {
-    report.errors.push(ToolError {
-        cause: ErrorCause::Interrupted,
-        code: "chaosrun::run::interrupted".to_owned(),
-        message: format!("chaosrun was interrupted: {what} were not run"),
-        help: None,
-    });
-    *report = report.clone().finish();
+    let message = format!("chaosrun was interrupted: {what} were not run");
+    report.add_gap("chaosrun::run::interrupted", message, None);
 }
 
 /// The result of the determinism check, or why it was skipped. `second` is `None` if no repeat was

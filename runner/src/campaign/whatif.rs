@@ -46,6 +46,8 @@ pub(crate) struct ModifiedRun<'a> {
     inputs: Recording,
     images: Vec<NodeImage>,
     edited: Option<EditedScenario>,
+    /// Whether it differs from the recording before the change too.
+    has_other_faults: bool,
 }
 
 impl OpenRecording {
@@ -113,6 +115,7 @@ impl<'a> WhatIfBaseline<'a> {
             inputs,
             images,
             edited,
+            has_other_faults: self.outdated_faults.is_some() && first_change_ns.is_none(),
         })
     }
 
@@ -138,7 +141,10 @@ impl ModifiedRun<'_> {
     /// The reason why the run was not fully checked, if any. Its passing verdicts then prove nothing.
     #[must_use]
     pub fn inconclusive_reason(&self) -> Option<String> {
-        self.outcome.inconclusive_reason(&self.inputs.plan)
+        let why =
+            "this version chooses other faults, and such a change cannot keep the recorded ones";
+        let other_faults = self.has_other_faults.then(|| why.to_owned());
+        other_faults.or_else(|| self.outcome.inconclusive_reason(&self.inputs.plan))
     }
 
     /// Writes a recording of this run to `path`.

@@ -195,15 +195,24 @@ fn branch_yield(
 
 impl Search {
     /// Takes over what a search with other policies has checked. Its snapshots and timelines are of no use.
-    pub fn inherit(&mut self, earlier: Self) {
-        self.inconclusive = earlier.inconclusive;
-        self.tally = earlier.tally;
-        self.assertions = earlier.assertions;
-        // The epochs of islands are numbered from the start again.
-        if self.islands.is_none() {
-            self.rounds = earlier.rounds;
+    /// `unrecorded` is one of its failures that no finding has.
+    pub fn inherit(&mut self, earlier: Self, unrecorded: Option<(Witness, String)>) {
+        let at_root = |witness| Witness {
+            from: ROOT,
+            ..witness
+        };
+        if let Some((witness, property)) = unrecorded {
+            let reason =
+                format!("`{property}` failed under an earlier version, which left no recording");
+            self.inconclusive.first = Some((at_root(witness), reason));
+            self.inconclusive.unchecked += 1;
+        }
+        self.inconclusive.merge(earlier.inconclusive, at_root);
+        // Failures may have cut its branches short, and islands number their epochs from the start again.
+        if earlier.found.is_empty() && self.islands.is_none() {
+            (self.tally, self.assertions) = (earlier.tally, earlier.assertions);
+            (self.rounds, self.branches) = (earlier.rounds, earlier.branches);
             self.traffic = earlier.traffic;
-            self.branches = earlier.branches;
         }
     }
 

@@ -243,9 +243,15 @@ impl Recording {
         self.requests.is_some() && self.build != chaosrun_simulator::run::build_id()
     }
 
-    /// Whether a run has reached the recorded end, with the recorded state hashes.
+    /// Whether a run has reached the recorded end, with the recorded requests and state hashes.
     pub(crate) fn is_repeated_by(&self, outcome: &RunOutcome) -> bool {
-        outcome.end_ns >= self.end_ns && self.matching_prefix(&outcome.chain).is_ok()
+        let [own, other] = [&self.requests, &outcome.requests].map(|log| {
+            let all = log.iter().flat_map(|log| log.requests());
+            all.take_while(|(time_ns, _)| *time_ns < self.end_ns)
+        });
+        outcome.end_ns >= self.end_ns
+            && own.eq(other)
+            && self.matching_prefix(&outcome.chain).is_ok()
     }
 
     /// Resolves the paths of the input files against the directory in which the run was recorded.

@@ -215,7 +215,7 @@ impl FaultExecutor<'_> {
     ) -> Option<UndoStep> {
         match effect {
             OperationFault::Hold => {
-                self.hold_trapped_call(self.active[&id].event.max_duration_ns.unwrap_or(0));
+                self.hold_trapped_call(self.active.get(&id)?.event.max_duration_ns.unwrap_or(0));
                 Some(UndoStep::Operation)
             }
             OperationFault::Fail(errno) => {

@@ -111,6 +111,13 @@ impl<'p> Schedule<'p> {
         }
     }
 
+    /// Tracks the roles during a replay. Like a schedule whose nodes are not ready, it requests nothing.
+    pub fn follow_replay(&mut self, event: PolicyEvent<'_>, executor: &mut FaultExecutor<'p>) {
+        let cx = &mut self.context(0, executor);
+        cx.is_ready = false;
+        cx.follow_plan(event);
+    }
+
     pub fn context<'a>(
         &'a mut self,
         now: u64,

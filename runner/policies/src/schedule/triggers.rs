@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chaosrun_checkers::property::pattern::ConsoleMatcher;
+use chaosrun_faults::FaultRequest;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::{FaultTrigger, TriggerSignal};
 use chaosrun_language::scenario::vocab::FaultKind;
@@ -61,7 +62,9 @@ impl PolicyContext<'_, '_> {
                 .copied()
                 .unwrap_or(0);
             match &scheduled.trigger {
-                FaultTrigger::Call(_) if scheduled.follows.is_some() => {}
+                FaultTrigger::Call(_) if scheduled.follows.is_some() => {
+                    self.schedule.triggers.armings.insert(trigger, fired);
+                }
                 FaultTrigger::Call(call) if fired >= call.times.max(1) => {}
                 FaultTrigger::Call(call) => {
                     let at = self.schedule.index.time(call.start_ns).max(now);
@@ -183,6 +186,19 @@ impl PolicyContext<'_, '_> {
                 watcher.remaining -= 1;
                 self.schedule_trigger(at, index, node);
             }
+        }
+    }
+
+    /// Opens the triggers that follow a fault of a recording, if they can still fire.
+    pub(crate) fn reopen_followers<'l>(&mut self, past: impl Iterator<Item = &'l FaultRequest>) {
+        let mut leaders = BTreeMap::new();
+        for request in past {
+            if let FaultRequest::StartFault(fault) = request {
+                leaders.insert(&fault.source, fault.targets.first().copied());
+            }
+        }
+        for (name, node) in leaders {
+            self.open_followers(self.now, name, node);
         }
     }
 

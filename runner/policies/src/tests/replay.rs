@@ -178,7 +178,8 @@ fn policies_take_over_from_a_recording_with_the_triggers_that_are_left() {
     let plan = plan(
         r#"at "1s" { pause "n1" for="1s" }; at "20s" { kill "n2" restart-after="1s" }
         between "0s" "25s" times=6 { throttle "n3" to="50%" for="1ms" }
-        every "4s" { clock-jump "n4" by="1s" }; quiet "5s""#,
+        every "4s" { clock-jump "n4" by="1s" }; at "9s" { pause "n5" for="1ms" name="first" }
+        after follows="first" delay="3s" { restart "n5" }; quiet "5s""#,
     );
     let (windows, log) = run(FaultInjector::new(&plan, &tape(&plan, 1), None));
     let until_ns = 10 * S + 1;

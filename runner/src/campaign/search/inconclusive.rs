@@ -1,7 +1,7 @@
 //! The part of a search's report about branches that were not fully checked.
 
 use chaosrun_language::plan::workload::IDLE_PROGRAM;
-use chaosrun_outcome::outcome::model::{ErrorCause, RunReport, ToolError};
+use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_outcome::outcome::text::{path_argument, shell_line};
 use chaosrun_outcome::outcome::time::{counted, human_duration};
 
@@ -44,13 +44,8 @@ pub(super) fn add_to_report(
     } else {
         let file = written.as_ref().ok().map(path_argument);
         let command = file.map(|file| shell_line(&["chaosrun", &file]));
-        report.errors.push(ToolError {
-            cause: ErrorCause::Interrupted,
-            code: "chaosrun::explore::unjudged".to_owned(),
-            message,
-            help: command.map(|command| format!("run that branch with `{command}`")),
-        });
-        *report = report.clone().finish();
+        let help = command.map(|command| format!("run that branch with `{command}`"));
+        report.add_gap("chaosrun::explore::unjudged", message, help.as_deref());
     }
     written.map(drop)
 }
@@ -133,21 +128,11 @@ pub(super) fn add_untried_faults(
     } else {
         return;
     };
-    report.errors.push(ToolError {
-        cause: ErrorCause::Interrupted,
-        code: "chaosrun::explore::unjudged".to_owned(),
-        message,
-        help: Some(help.to_owned()),
-    });
-    *report = report.clone().finish();
+    report.add_gap("chaosrun::explore::unjudged", message, Some(help));
 }
 
 fn add_suppressed(report: &mut RunReport, message: &str) {
-    report.errors.push(ToolError {
-        cause: ErrorCause::Interrupted,
-        code: "chaosrun::explore::unjudged".to_owned(),
-        message: format!("suppressed {message}"),
-        help: Some("fix the suppressed finding, or remove the faults that cause it".to_owned()),
-    });
-    *report = report.clone().finish();
+    let message = format!("suppressed {message}");
+    let help = "fix the suppressed finding, or remove the faults that cause it";
+    report.add_gap("chaosrun::explore::unjudged", message, Some(help));
 }

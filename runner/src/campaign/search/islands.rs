@@ -144,8 +144,9 @@ impl<'a> IslandCoordinator<'a> {
 
     /// Deletes the results and states of all jobs.
     pub fn forget_jobs(&self) -> Result<(), CampaignError> {
-        self.dir
-            .remove_where(|name| job_of(name).is_some())
+        let forget = |dir: &OutputDir| dir.remove_where(|name| job_of(name).is_some());
+        forget(&self.dir)
+            .and(forget(self.report_dir()))
             .classify(ErrorClass::Host)
     }
 

@@ -15,7 +15,7 @@ use crate::campaign::known::violations;
 use crate::campaign::minimize::{minimize_finding, report_single_fault};
 use crate::campaign::output::finding_dirs::{DraftFinding, FindingDirs};
 use crate::campaign::sweep::Sweep;
-use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent, recording};
+use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::minimize::Minimized;
 use crate::explore::search::failures::FailureCandidate;
 use crate::explore::search::{Search, Witness};
@@ -130,6 +130,13 @@ impl<'a> FindingReporter<'a> {
         reporter
     }
 
+    /// The timeline and the property of the first failure that still needs a finding.
+    pub fn first_pending(&self, search: &Search) -> Option<(Witness, String)> {
+        let mut failures = search.failure_candidates().into_iter();
+        let failure = failures.find(|it| !it.is_spare && self.is_pending(it))?;
+        Some((failure.witness.clone(), failure.property.to_owned()))
+    }
+
     /// Writes new findings unminimized, so that they can be inspected at once and survive a crash. Errors are
     /// ignored here, because the final report runs into them again.
     pub fn report_new(&mut self, search: &Search) {
@@ -172,21 +179,20 @@ impl<'a> FindingReporter<'a> {
             if earlier.failed.is_empty() {
                 continue;
             }
-            let recording = recording::read(&self.dirs.path(number))?;
+            // The next run replaces the recording, so it must be the same run.
+            let opened = self.sweep.campaign.open_recording(self.dirs.path(number))?;
+            opened.check_replay(&opened.replay(None)?)?;
             self.count += 1;
             let out_dir = self
                 .dirs
                 .replace(self.count, &earlier.text)
                 .classify(ErrorClass::Host)?;
             let sweep = Sweep {
-                recorded: recording.faults(),
+                recorded: opened.recording.faults(),
                 ..self.sweep.clone()
             };
-            self.add(reports.push_mut(sweep.run_derived(
-                &out_dir,
-                (&earlier.text, earlier.seed),
-                false,
-            )?));
+            let report = sweep.run_derived(&out_dir, (&earlier.text, earlier.seed), false)?;
+            self.add(reports.push_mut(report));
             self.dirs
                 .remove_early_reports(self.count)
                 .classify(ErrorClass::Host)?;

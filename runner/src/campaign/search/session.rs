@@ -87,8 +87,8 @@ impl<'a> SearchSession<'a> {
         let earlier = std::mem::replace(&mut self.checkpoint.policies, policies.to_owned());
         let outdated = self.checkpoint.search.take_if(|_| earlier != policies)?;
         self.sweep.campaign.note(
-            "this version chooses faults differently, so the search keeps its findings, and continues \
-             from the ready cluster instead of its earlier snapshots",
+            "this version may choose other faults, so the search keeps its findings, and continues from \
+             the ready cluster instead of its earlier snapshots",
         );
         Some(outdated)
     }
@@ -133,10 +133,12 @@ impl<'a> SearchSession<'a> {
             .map(|_| IslandCoordinator::open(sweep))
             .transpose()?;
         if let Some(outdated) = outdated {
-            search.inherit(outdated);
+            let unrecorded =
+                FindingReporter::continuing(sweep, self.dirs, &outdated).first_pending(&outdated);
+            search.inherit(outdated, unrecorded);
             islands
-                .iter()
-                .try_for_each(IslandCoordinator::forget_jobs)?;
+                .as_ref()
+                .map_or(Ok(()), IslandCoordinator::forget_jobs)?;
         }
         let fleet = sweep.site.fleet();
         let end_timing = self.budget.time_first_branch();
