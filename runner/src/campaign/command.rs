@@ -20,7 +20,7 @@ use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
 use crate::filter::ShardId;
 use crate::recording::write_atomically;
 
-const FILE_NAME: &str = "command.json";
+pub(super) const FILE_NAME: &str = "command.json";
 const FORMAT: u32 = 1;
 /// The plan and images of a part that has no search under way.
 pub(super) const PENDING_FILE: &str = "pending.snap";

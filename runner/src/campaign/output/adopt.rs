@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::Path;
 
 use super::{DOCUMENTS, RUN_FILES, SCENARIO, SEARCH_FILES};
-use crate::explore::checkpoint;
+use crate::{campaign::command, explore::checkpoint};
 
 /// The files in `dir` that chaosrun wrote, judging by their names and the layout.
 pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
@@ -15,7 +15,8 @@ pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
     if !has_results(dir) {
         return files;
     }
-    let fixed = [DOCUMENTS, RUN_FILES, SEARCH_FILES].concat();
+    let of_command = [command::FILE_NAME, command::PENDING_FILE];
+    let fixed = [DOCUMENTS, RUN_FILES, SEARCH_FILES, &of_command].concat();
     files.extend(fixed.into_iter().map(str::to_owned));
     if dir.parent().is_some_and(|it| it.ends_with("findings")) {
         files.insert(SCENARIO.to_owned());
@@ -81,7 +82,7 @@ mod tests {
     fn an_old_directory_is_adopted_without_the_users_files() {
         let dir = tempfile::tempdir().unwrap();
         let ours = [
-            "junit.xml",
+            "command.json",
             "consoles/n1.log",
             "files/n1/var/log",
             "findings/001.json",
