@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use chaosrun_checkers::property::pattern::ConsoleMatcher;
 use chaosrun_faults::FaultRequest;
 use chaosrun_language::plan::Plan;
-use chaosrun_language::plan::fault::{FaultTrigger, TriggerSignal};
+use chaosrun_language::plan::fault::{CallTrigger, FaultTrigger, TriggerSignal};
 use chaosrun_language::scenario::vocab::FaultKind;
 use chaosrun_outcome::outcome::event::InjectedFault as FaultEvent;
 
@@ -66,8 +66,8 @@ impl PolicyContext<'_, '_> {
                     self.schedule.triggers.armings.insert(trigger, fired);
                 }
                 FaultTrigger::Call(call) if fired >= call.times.max(1) => {}
-                FaultTrigger::Call(call) => {
-                    let at = self.schedule.index.time(call.start_ns).max(now);
+                FaultTrigger::Call(CallTrigger { start_ns, .. }) => {
+                    let at = self.schedule.index.time(*start_ns).max(now);
                     self.set_timer(at, ScheduleTimer::ArmTrigger { trigger, fired });
                 }
                 FaultTrigger::At { .. } if fired > 0 => {}

@@ -99,9 +99,8 @@ impl<'a> SearchSession<'a> {
         mut self,
         strategies: Vec<Strategy>,
     ) -> Result<(Option<Search>, String), CampaignError> {
-        let sweep = self.sweep;
-        let explore = self.explore;
-        let plan = &sweep.selected.compiled.plan;
+        let (sweep, explore) = (self.sweep, self.explore);
+        let plan = sweep.selected.plan();
         let stop = stop_check(sweep, explore, self.budget);
         let tape = chaosrun_simulator::run::tape(plan, sweep.seeds[0]);
         let mut spec = sweep.cluster(&tape);

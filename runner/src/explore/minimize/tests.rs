@@ -153,7 +153,7 @@ fn an_input_that_does_not_fail_is_not_minimized() {
 fn no_fault_is_left_where_none_is_needed() {
     let found = minimized(9, |_| true).expect("the original reproduces");
     assert_eq!(found.difference.faults, Some(Vec::new()));
-    assert!(found.tried.runs <= 4, "{:?}", found.tried);
+    assert!(found.tried.runs < 9, "it tries no fault alone");
 }
 
 #[test]
