@@ -61,7 +61,7 @@ def chain(chaosrun: Chaosrun, recording: str) -> object:
 
 
 def use(new: Chaosrun) -> None:
-    for recording in ["plain", "dense/findings/001", "stack", "crash/findings/001"]:
+    for recording in ["plain", "dense/findings/001", "stack/findings/001", "crash/findings/001"]:
         # This compares every state hash.
         new("reproduce", recording)
         new("debug", recording, "-c", "goto failure")
