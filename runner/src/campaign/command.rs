@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::json_file::read_json;
 use super::load::SeedChoice;
+use super::output::COMMAND_FILE;
 use super::output::job_files::file_names;
 use super::output::{OutputDir, OutputError};
 use super::run_options::{ReplayMode, RunOptions};
@@ -20,10 +21,7 @@ use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
 use crate::filter::ShardId;
 use crate::recording::write_atomically;
 
-pub(super) const FILE_NAME: &str = "command.json";
 const FORMAT: u32 = 1;
-/// The plan and images of a part that has no search under way.
-pub(super) const PENDING_FILE: &str = "pending.snap";
 
 /// What all parts of a command share.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -135,7 +133,7 @@ impl CommandPart {
     }
 
     pub fn write(&self, dir: &OutputDir) -> Result<(), OutputError> {
-        let path = dir.claim(FILE_NAME)?;
+        let path = dir.claim(COMMAND_FILE)?;
         super::output::writing(&path, || {
             write_atomically(&path, &serde_json::to_vec_pretty(self)?)
         })
@@ -147,9 +145,9 @@ impl CommandPart {
         let dirs = file_names(dir)
             .map(|name| dir.join(name))
             .chain([dir.to_owned()]);
-        let written = dirs
-            .filter_map(|dir| Some((dir.join(FILE_NAME).metadata().ok()?.modified().ok()?, dir)));
-        let has_own = dir.join(FILE_NAME).exists() || dir.join(checkpoint::FILE_NAME).exists();
+        let modified = |dir: &Path| dir.join(COMMAND_FILE).metadata().ok()?.modified().ok();
+        let written = dirs.filter_map(|dir| Some((modified(&dir)?, dir)));
+        let has_own = dir.join(COMMAND_FILE).exists() || dir.join(checkpoint::FILE_NAME).exists();
         for (_, found) in Vec::from_iter(BTreeSet::from_iter(written).into_iter().rev()) {
             let part = Self::read(&found)?;
             // A search below another, such as that of `check-fix`, is a command of its own.
@@ -161,7 +159,7 @@ impl CommandPart {
     }
 
     fn read(dir: &Path) -> io::Result<Self> {
-        let part: Self = read_json(&dir.join(FILE_NAME), FORMAT)?;
+        let part: Self = read_json(&dir.join(COMMAND_FILE), FORMAT)?;
         let is_name = |name: &String| {
             matches!(
                 Vec::from_iter(Path::new(name).components())[..],
@@ -175,7 +173,7 @@ impl CommandPart {
             && part.start.search.is_none();
         is_valid
             .then_some(part)
-            .ok_or_else(|| io::Error::other(format!("`{FILE_NAME}` is damaged")))
+            .ok_or_else(|| io::Error::other(format!("`{COMMAND_FILE}` is damaged")))
     }
 
     /// All parts of the command, if this one is in `dir`. One that is gone, or that another command has

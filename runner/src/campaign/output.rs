@@ -29,6 +29,9 @@ use crate::explore::checkpoint;
 pub(crate) const RECORDING_FILE: &str = "recording.crr";
 /// The name of a search's power-on snapshot, which holds its plan and boot images.
 pub(crate) const START_FILE: &str = "start.snap";
+pub(crate) const COMMAND_FILE: &str = "command.json";
+/// The plan and images of a part that has no search under way.
+pub(super) const PENDING_FILE: &str = "pending.snap";
 /// The name of the scenario that repeats a search's first inconclusive branch.
 pub(crate) const UNCHECKED_FILE: &str = "unjudged.kdl";
 /// The reports that cover all runs in a directory.

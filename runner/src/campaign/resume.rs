@@ -13,11 +13,11 @@ use chaosrun_language::scenario::vocab::NEWEST_MODEL;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::command::{CommandPart, PENDING_FILE};
+use super::command::CommandPart;
 use super::earlier_kernel::with_earlier_kernels;
 use super::error::Classify;
 use super::inputs::check_recorded_images;
-use super::output::{RECORDING_FILE, START_FILE};
+use super::output::{PENDING_FILE, RECORDING_FILE, START_FILE};
 use super::search::check_single_seed;
 use super::start_point::{ResumedPart, StartPoint};
 use super::{

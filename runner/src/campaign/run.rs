@@ -11,7 +11,7 @@ use chaosrun_vmm::world::BootCache;
 
 use super::bundler::ImageBundler;
 use super::canaries::CanaryScope;
-use super::command::{CommandPart, PENDING_FILE};
+use super::command::CommandPart;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
@@ -19,7 +19,7 @@ use super::images::ScenarioImages;
 use super::known::KnownFindings;
 use super::load::SeedChoice;
 use super::output::finding_dirs::FindingDirs;
-use super::output::{OutputDir, RECORDING_FILE};
+use super::output::{OutputDir, PENDING_FILE, RECORDING_FILE};
 use super::remote::{WorkerFleet, mark_suspects};
 use super::run_options::{ReplayMode, RunOptions, RunResults};
 use super::scenario::SelectedScenario;

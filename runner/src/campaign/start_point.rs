@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::command::{CommandPart, PENDING_FILE};
+use super::command::CommandPart;
 use super::fix_check::FixCheck;
-use super::output::{OutputDir, OutputError};
+use super::output::{OutputDir, OutputError, PENDING_FILE};
 use super::scenario::SelectedScenario;
 use super::shard_set::ShardSet;
 use super::variations::TestedBuild;

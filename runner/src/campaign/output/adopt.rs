@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::Path;
 
 use super::{DOCUMENTS, RUN_FILES, SCENARIO, SEARCH_FILES};
-use crate::{campaign::command, explore::checkpoint};
+use crate::explore::checkpoint;
 
 /// The files in `dir` that chaosrun wrote, judging by their names and the layout.
 pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
@@ -15,7 +15,7 @@ pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
     if !has_results(dir) {
         return files;
     }
-    let of_command = [command::FILE_NAME, command::PENDING_FILE];
+    let of_command = [super::COMMAND_FILE, super::PENDING_FILE];
     let fixed = [DOCUMENTS, RUN_FILES, SEARCH_FILES, &of_command].concat();
     files.extend(fixed.into_iter().map(str::to_owned));
     if dir.parent().is_some_and(|it| it.ends_with("findings")) {
