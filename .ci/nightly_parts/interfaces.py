@@ -127,7 +127,9 @@ def rust_programs(folder: Path) -> Iterator[tuple[str, str]]:
 
 def library_options(package: str, crates: list[str]) -> list[str]:
     """Builds a library, and returns the options with which rustc finds these of its crates."""
-    log = output("cargo", "build", "--release", "--lib", f"--package={package}", "--message-format=json")
+    # One package resolves other features than the workspace, as do the builds of the releases.
+    selection = [f"--package={package}", f"--target-dir={WORK / 'target'}", "--message-format=json"]
+    log = output("cargo", "build", "--release", "--lib", *selection)
     files = {
         Path(file): message["target"]["name"]
         for message in map(json.loads, log.splitlines())
