@@ -252,7 +252,7 @@ fn thousands_of_random_programs_do_the_same_with_traces() {
 
 #[test]
 fn a_trace_is_rebuilt_once_when_its_branch_changes_direction() {
-    for (turns_at, mended) in [(0, 0), (1000, 1)] {
+    for (turns_at, rebuilt) in [(0, 0), (1000, 1)] {
         let (mut m, _) = TestMachine::kernel(|a| {
             repeat(a, 2000, |a| {
                 let mut over = a.create_label();
@@ -268,7 +268,7 @@ fn a_trace_is_rebuilt_once_when_its_branch_changes_direction() {
         assert_eq!(m.run(1 << 20), CpuExit::Halt);
         assert_eq!(m.gpr(3), turns_at as u64);
         assert!(m.code.counts().traces > 0);
-        assert_eq!(m.code.counts().traces_rebuilt, mended);
+        assert_eq!(m.code.counts().traces_rebuilt, rebuilt);
     }
 }
 
