@@ -5,17 +5,18 @@
 //! exactly the subreaper's descendants, found by scanning /proc. Processes can fork during a scan,
 //! so it is repeated until none is left that could fork.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use crate::sys;
 
 /// The most scans in one attempt. Remaining processes are handled by a later retry.
-pub const PASSES: u32 = 100;
+pub const PASSES: u32 = 50;
 /// The most scans before a kill.
 const FREEZE_PASSES: u32 = 10;
-/// The pause between two scans, which lets signaled processes act on the signal.
-const PASS_US: u64 = 100;
+/// The pause between two scans, which lets signaled processes act on the signal. A small one needs about
+/// this long to exit.
+const PASS_US: u64 = 1_000;
 
 /// The fields of `/proc/PID/stat` that init uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,23 +132,34 @@ pub fn any_alive(subreaper: libc::pid_t) -> bool {
 /// A subreaper's descendants, parents first. `None` if a parent exited during the scan, which
 /// leaves the ancestry of its children unknown.
 fn members(subreaper: libc::pid_t) -> Option<Vec<ProcessStat>> {
+    let kernel = kernel_threads();
     let all: BTreeMap<libc::pid_t, ProcessStat> = fs::read_dir("/proc")
         .ok()?
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter(|pid| !kernel.contains(pid))
         .filter_map(process)
         .map(|process| (process.pid, process))
         .collect();
-    descendants(subreaper, &all)
+    descendants(subreaper, &all, &kernel)
+}
+
+/// The children of `kthreadd`. They are most of a node's processes, and reading their states would cost more
+/// than the restart of a small server. A kernel without `CONFIG_PROC_CHILDREN` lists none.
+fn kernel_threads() -> BTreeSet<libc::pid_t> {
+    let children = fs::read_to_string("/proc/2/task/2/children").unwrap_or_default();
+    children.split(' ').flat_map(str::parse).collect()
 }
 
 fn descendants(
     of: libc::pid_t,
     all: &BTreeMap<libc::pid_t, ProcessStat>,
+    skipped: &BTreeSet<libc::pid_t>,
 ) -> Option<Vec<ProcessStat>> {
     let mut children: BTreeMap<libc::pid_t, Vec<ProcessStat>> = BTreeMap::new();
     for process in all.values() {
-        if process.parent != 0 && !all.contains_key(&process.parent) {
+        let parent = &process.parent;
+        if *parent != 0 && !all.contains_key(parent) && !skipped.contains(parent) {
             return None;
         }
         children.entry(process.parent).or_default().push(*process);
@@ -245,7 +257,7 @@ mod tests {
             of(8, 1),
         ]);
         let pids = |of| -> Vec<libc::pid_t> {
-            let found = descendants(of, &all).unwrap();
+            let found = descendants(of, &all, &BTreeSet::new()).unwrap();
             found.iter().map(|process| process.pid).collect()
         };
         assert_eq!(pids(9), [5, 6, 7]);
@@ -254,9 +266,10 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_parent_invalidates_the_scan() {
+    fn a_missing_parent_invalidates_the_scan_unless_it_was_skipped() {
         let all = BTreeMap::from([of(1, 0), of(9, 1), of(5, 77)]);
-        assert_eq!(descendants(9, &all), None);
+        assert_eq!(descendants(9, &all, &BTreeSet::new()), None);
+        assert_eq!(descendants(9, &all, &[77].into()), Some(Vec::new()));
     }
 
     #[test]
