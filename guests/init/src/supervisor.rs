@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
 
 use chaosrun_protocol::InitReport;
@@ -13,8 +14,8 @@ use chaosrun_protocol::node;
 use chaosrun_protocol::node::Nic;
 use chaosrun_protocol::setup::STOPPED_SERVICES;
 use chaosrun_protocol::setup::{
-    CHECK_DISKS, ContainerSetup, MOVE_ADDRESSES, NodeSetup, START_PROGRAMS, SYNC_DISKS,
-    WATCH_HEALTH, WATCH_PORTS, WRITE_BACK,
+    CHECK_DISKS, ContainerSetup, MOVE_ADDRESSES, NodeSetup, SEND_DATAGRAM, START_PROGRAMS,
+    SYNC_DISKS, WATCH_HEALTH, WATCH_PORTS, WRITE_BACK,
 };
 
 use crate::clock::RealtimeClock;
@@ -58,7 +59,8 @@ pub struct Supervisor {
 }
 
 /// The programs that init runs itself.
-const BUILT_IN: [&str; 8] = [
+const BUILT_IN: [&str; 9] = [
+    SEND_DATAGRAM,
     MOVE_ADDRESSES,
     STOPPED_SERVICES,
     START_PROGRAMS,
@@ -68,6 +70,16 @@ const BUILT_IN: [&str; 8] = [
     WRITE_BACK,
     SYNC_DISKS,
 ];
+
+/// Sends the text in the second argument to the socket in the first. Init never waits for a program.
+fn send_datagram(args: &[String]) -> io::Result<()> {
+    let [path, text] = args else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to(text.as_bytes(), path).map(drop)
+}
 
 /// The polling interval for exited children if the SIGCHLD signalfd is unavailable.
 const REAP_INTERVAL_NS: u64 = 100_000_000;
@@ -476,6 +488,7 @@ impl Supervisor {
                     .map_err(|error| error.to_string())?;
                 crate::sidecars::roots(&self.setup).for_each(crate::sidecars::copy_names);
             }
+            SEND_DATAGRAM => send_datagram(args).map_err(|error| error.to_string())?,
             CHECK_DISKS => return self.check_disks(),
             WRITE_BACK => {
                 write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())?

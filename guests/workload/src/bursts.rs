@@ -1,7 +1,10 @@
 //! Load in bursts: the host signals when a fault has begun and when the faults are healed, and the workers
-//! rest in between. A healthy cluster under full load costs the most and shows the least.
+//! rest in between. A healthy cluster under full load costs the most and shows the least. If no fault follows
+//! a recovery, volleys keep the system busy for a while. Its background work then meets writes, and the next
+//! fault finds several operations in flight.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -9,12 +12,23 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::WorkloadConfig;
 
-/// The operations of each worker in a burst.
-const BURST_OPERATIONS: u32 = 2;
-/// A worker whose operation has taken this long at a failover may be stuck at the old leader.
-const STUCK_AFTER: Duration = Duration::from_millis(100);
 /// The mean time between the operations of all resting workers, which notice when a cluster serves again.
-pub const RESTING_INTERVAL: Duration = Duration::from_millis(125);
+pub const RESTING_INTERVAL: Duration = Duration::from_millis(200);
+/// The writes at a fault wait this long, so that a quick restart has one burst and not three.
+const FAULT_DELAY: Duration = Duration::from_millis(60);
+
+/// The times after a recovery at which its busy spell begins and ends.
+const BUSY_SPELL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_secs(5));
+
+/// The times until a worker's next operation.
+pub struct WorkerRest {
+    /// From the start of its last one, at rest.
+    pub resting: Duration,
+    /// The time between two volleys of a busy spell, in which all workers send at once.
+    pub volleys: Duration,
+    /// From the start of a burst or a volley.
+    pub delay: Duration,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BurstCause {
@@ -28,12 +42,11 @@ pub enum BurstCause {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct WorkerBurst {
-    operations_left: u32,
-    reads_back: bool,
-    /// When its pending operation began.
-    busy_since: Option<Instant>,
-    /// Whether it was stuck at a failover, so that it could not read back in time.
-    has_missed_failover: bool,
+    /// The operations that it has yet to send. The read comes first.
+    owes_read: bool,
+    owes_write: bool,
+    /// Whether the [witness](crate::witness) at its server has yet to read.
+    calls_witness: bool,
 }
 
 /// Workers run at the mix's rate until the first burst, and again after [`Self::end`].
@@ -47,6 +60,8 @@ pub struct BurstPacer {
     outage: Cell<Option<Instant>>,
     /// When the faults ended, until a later write has succeeded.
     recovery: Cell<Option<Instant>>,
+    /// When that write succeeded, until the next burst.
+    recovered: Cell<Option<Instant>>,
     changed: Notify,
 }
 
@@ -60,6 +75,7 @@ impl BurstPacer {
             workers: RefCell::new(vec![WorkerBurst::default(); config.concurrency]),
             outage: Cell::new(None),
             recovery: Cell::new(None),
+            recovered: Cell::new(None),
             changed: Notify::new(),
         }
     }
@@ -68,8 +84,14 @@ impl BurstPacer {
         self.is_active.get()
     }
 
+    /// With fewer workers, the servers may take only one connection each.
+    fn has_witnesses(&self) -> bool {
+        (2..self.config.concurrency).contains(&self.config.servers.len())
+    }
+
     pub fn begin(&self, cause: BurstCause) {
         self.is_active.set(true);
+        self.recovered.set(None);
         self.outage
             .set((cause == BurstCause::Fault).then(Instant::now));
         self.recovery
@@ -77,14 +99,17 @@ impl BurstPacer {
         for (worker, burst) in self.workers.borrow_mut().iter_mut().enumerate() {
             let is_first_at_server = worker < self.config.servers.len();
             // The others stay in reserve, because a request during a fault often waits for its timeout.
-            if is_first_at_server || cause == BurstCause::Healed {
-                burst.operations_left = BURST_OPERATIONS;
-            }
-            burst.reads_back = is_first_at_server && cause != BurstCause::Fault;
-            burst.has_missed_failover = cause == BurstCause::Failover
-                && burst
-                    .busy_since
-                    .is_some_and(|since| since.elapsed() >= STUCK_AFTER);
+            burst.owes_write |= match cause {
+                BurstCause::Fault => is_first_at_server,
+                BurstCause::Failover => false,
+                BurstCause::Healed if self.has_witnesses() => worker == self.config.servers.len(),
+                BurstCause::Healed => is_first_at_server,
+            };
+            let reader = match self.has_witnesses() {
+                true => &mut burst.calls_witness,
+                false => &mut burst.owes_read,
+            };
+            *reader |= is_first_at_server && cause != BurstCause::Fault;
         }
         self.changed.notify_waiters();
     }
@@ -116,7 +141,23 @@ impl BurstPacer {
         }
         if self.recovery.get().is_some_and(|began| began <= sent) {
             self.recovery.set(None);
+            self.recovered.set(Some(Instant::now()));
+            self.changed.notify_waiters();
         }
+    }
+
+    /// The times of the busy spell, if the system has recovered.
+    fn busy_spell(&self) -> Option<Range<Instant>> {
+        let recovered = self.recovered.get()?;
+        Some(recovered + BUSY_SPELL.0..recovered + BUSY_SPELL.1)
+    }
+
+    /// Whether workers rest between their operations.
+    pub fn is_resting(&self) -> bool {
+        let is_busy = self
+            .busy_spell()
+            .is_some_and(|it| it.contains(&Instant::now()));
+        self.is_active.get() && !is_busy
     }
 
     /// Whether the timeline waits for a write, so that other operations would only delay it. During a fault,
@@ -126,14 +167,10 @@ impl BurstPacer {
             || self.outage.get().is_some() && worker >= self.config.servers.len()
     }
 
-    pub fn set_busy(&self, worker: usize, is_busy: bool) {
-        self.workers.borrow_mut()[worker].busy_since = is_busy.then(Instant::now);
-    }
-
-    /// Waits for a failover at which the worker is stuck. Returns `false` once no further one can come.
-    pub async fn await_missed_failover(&self, worker: usize) -> bool {
-        while !self.is_over.get() {
-            if std::mem::take(&mut self.workers.borrow_mut()[worker].has_missed_failover) {
+    /// Waits until the witness at a server has to read. Returns `false` once no further burst can come.
+    pub async fn await_witness(&self, server: usize) -> bool {
+        while self.has_witnesses() && !self.is_over.get() {
+            if std::mem::take(&mut self.workers.borrow_mut()[server].calls_witness) {
                 return true;
             }
             self.changed.notified().await;
@@ -141,18 +178,32 @@ impl BurstPacer {
         false
     }
 
-    /// Whether the worker's next operation reads back an earlier write.
-    pub fn take_read_back(&self, worker: usize) -> bool {
-        std::mem::take(&mut self.workers.borrow_mut()[worker].reads_back)
+    /// Takes the worker's next operation of a burst, and returns whether that is a write.
+    pub fn take_operation(&self, worker: usize) -> Option<bool> {
+        let burst = &mut self.workers.borrow_mut()[worker];
+        if std::mem::take(&mut burst.owes_read) {
+            return Some(false);
+        }
+        std::mem::take(&mut burst.owes_write).then_some(true)
     }
 
-    /// Waits until `until`, or until a burst that includes the worker begins.
-    pub async fn rest(&self, worker: usize, until: Instant, delay: Duration) {
+    fn is_in_burst(&self, worker: usize) -> bool {
+        let burst = self.workers.borrow()[worker];
+        burst.owes_read || burst.owes_write
+    }
+
+    /// Waits for the worker's next operation, after one that has `started` then.
+    pub async fn rest(&self, worker: usize, started: Instant, rest: WorkerRest) {
         let mut was_woken = false;
-        while self.is_active.get()
-            && !self.surges(worker)
-            && self.workers.borrow()[worker].operations_left == 0
-        {
+        while self.is_active.get() && !self.surges(worker) && !self.is_in_burst(worker) {
+            let volley = self.busy_spell().and_then(|spell| {
+                let passed = Instant::now().checked_duration_since(spell.start);
+                let count = passed.map_or(0, |it| it.as_nanos() / rest.volleys.as_nanos() + 1);
+                Some(spell.start + rest.volleys * count as u32).filter(|at| *at < spell.end)
+            });
+            let until = volley.map_or(started + rest.resting, |at| {
+                (at + rest.delay).min(started + rest.resting.max(rest.volleys))
+            });
             tokio::select! {
                 biased;
                 () = self.changed.notified() => was_woken = true,
@@ -160,15 +211,9 @@ impl BurstPacer {
             }
         }
         if was_woken {
-            sleep(delay).await;
+            let is_at_fault = self.outage.get().is_some() && !self.surges(worker);
+            sleep(rest.delay + FAULT_DELAY * u32::from(is_at_fault)).await;
         }
-    }
-
-    /// Counts an operation of the worker, and returns whether its burst goes on.
-    pub fn count_operation(&self, worker: usize) -> bool {
-        let left = &mut self.workers.borrow_mut()[worker].operations_left;
-        *left = left.saturating_sub(1);
-        *left > 0
     }
 }
 
@@ -179,7 +224,7 @@ mod tests {
     use super::*;
     use crate::config::ServerAddress;
 
-    fn pacer() -> BurstPacer {
+    fn pacer(concurrency: usize) -> BurstPacer {
         let server = |node: &str| ServerAddress {
             node: node.to_owned(),
             host: String::new(),
@@ -187,47 +232,54 @@ mod tests {
         };
         BurstPacer::new(Box::leak(Box::new(WorkloadConfig {
             servers: vec![server("a"), server("b")],
-            concurrency: 3,
+            concurrency,
             ..WorkloadConfig::default()
         })))
     }
 
     #[test]
-    fn only_a_worker_that_is_stuck_misses_a_failover() {
-        let pacer = pacer();
-        let missed = || [0, 1].map(|worker| pacer.await_missed_failover(worker).now_or_never());
-        pacer.begin(BurstCause::Fault);
-        assert_eq!(
-            [0, 2].map(|worker| pacer.awaits_write(worker)),
-            [false, true]
-        );
-        pacer.workers.borrow_mut()[0].busy_since = Some(Instant::now() - STUCK_AFTER);
-        assert_eq!(missed(), [None; 2]);
-        pacer.on_write(Instant::now());
-        assert_eq!((missed(), missed()), ([Some(true), None], [None; 2]));
-        pacer.end();
-        assert_eq!(missed(), [Some(false); 2]);
-    }
-
-    #[test]
-    fn a_fault_leaves_workers_in_reserve_and_the_first_later_write_is_read_back() {
-        let pacer = pacer();
-        let busy = || [0, 1, 2].map(|worker| pacer.count_operation(worker));
-        let reading = || [0, 1, 2].map(|worker| pacer.take_read_back(worker));
+    fn workers_read_back_the_first_later_write_if_there_is_no_room_for_witnesses() {
+        let pacer = pacer(2);
+        let take = || [0, 1].map(|worker| pacer.take_operation(worker));
+        let (reads, writes) = ([Some(false); 2], [Some(true); 2]);
         let earlier = Instant::now() - Duration::from_millis(1);
         pacer.begin(BurstCause::Fault);
-        assert_eq!((busy(), busy()), ([true, true, false], [false; 3]));
+        assert_eq!((take(), take()), (writes, [None; 2]));
         pacer.on_write(earlier);
-        assert_eq!(reading(), [false; 3]);
+        assert_eq!(take(), [None; 2]);
         pacer.on_write(Instant::now());
-        assert_eq!(reading(), [true, true, false]);
+        assert_eq!(take(), reads);
         pacer.on_write(Instant::now());
-        assert_eq!(reading(), [false; 3]);
+        assert_eq!(take(), [None; 2]);
         pacer.begin(BurstCause::Healed);
-        assert_eq!(busy(), [true; 3]);
+        assert_eq!((take(), take()), (reads, writes));
+        assert_eq!(pacer.await_witness(0).now_or_never(), Some(false));
         pacer.on_write(earlier);
         assert!(pacer.awaits_write(0));
         pacer.on_write(Instant::now());
         assert!(!pacer.awaits_write(0));
+    }
+
+    #[test]
+    fn witnesses_read_at_a_failover_and_further_workers_stay_in_reserve() {
+        let pacer = pacer(4);
+        let take = || [0, 1, 2, 3].map(|worker| pacer.take_operation(worker));
+        let called = || [0, 1].map(|server| pacer.await_witness(server).now_or_never());
+        let write = Some(true);
+        pacer.begin(BurstCause::Fault);
+        assert_eq!((take(), called()), ([write, write, None, None], [None; 2]));
+        assert_eq!([0, 2].map(|it| pacer.awaits_write(it)), [false, true]);
+        pacer.on_write(Instant::now());
+        assert_eq!(
+            (take(), called(), called()),
+            ([None; 4], [Some(true); 2], [None; 2])
+        );
+        pacer.begin(BurstCause::Healed);
+        assert_eq!(
+            (take(), called()),
+            ([None, None, write, None], [Some(true); 2])
+        );
+        pacer.end();
+        assert_eq!(called(), [Some(false); 2]);
     }
 }

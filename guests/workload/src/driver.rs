@@ -46,7 +46,7 @@ const AGING_TIME: Duration = Duration::from_secs(10);
 
 /// The progress of the workload, which the host's checkers follow.
 pub struct WorkloadProgress {
-    config: &'static WorkloadConfig,
+    pub config: &'static WorkloadConfig,
     quiet_since: Cell<Option<Instant>>,
     writes_resumed: Cell<bool>,
     keys_read: Cell<Option<u64>>,
@@ -193,8 +193,7 @@ impl WorkloadProgress {
     fn observe(&self, target: &ConnectTarget, result: &ClientResult<Option<bool>>) {
         let server = target.server_index % self.config.servers.len();
         match result {
-            Ok(Some(true)) => self.shared_writes.borrow_mut().on_write(server),
-            Ok(Some(false)) => self.on_read(server),
+            Ok(Some(is_write)) => self.on_success(server, *is_write),
             Ok(None) => {}
             Err(_) => {
                 self.shared_writes.borrow_mut().on_error(server);
@@ -211,8 +210,11 @@ impl WorkloadProgress {
         }
     }
 
-    fn on_read(&self, server: usize) {
-        if self.recoveries.borrow_mut().on_read(server) {
+    pub fn on_success(&self, server: usize, is_write: bool) {
+        if is_write {
+            self.shared_writes.borrow_mut().on_write(server);
+        }
+        if self.recoveries.borrow_mut().on_success(server, is_write) {
             self.report();
         }
     }
@@ -220,9 +222,19 @@ impl WorkloadProgress {
     fn on_burst(&self, cause: BurstCause) {
         let mut recoveries = self.recoveries.borrow_mut();
         match cause {
-            BurstCause::Healed => recoveries.on_healed(self.config.servers.len()),
+            BurstCause::Healed => {
+                let sharing = self.shared_writes.borrow().servers();
+                recoveries.on_healed(self.config.servers.len(), &sharing);
+            }
             BurstCause::Fault | BurstCause::Failover => recoveries.stop_waiting(),
         }
+    }
+
+    /// Whether a recovery waits for a write or for a read at the server with which a worker stays.
+    fn awaited_operation(&self, worker: usize) -> Option<bool> {
+        let recoveries = self.recoveries.borrow();
+        let mut kinds = [false, true].into_iter();
+        kinds.find(|it| stays_with_server(self.config, worker) && recoveries.awaits(worker, *it))
     }
 
     pub fn set_problem(&self, worker: usize, problem: Option<String>) {
@@ -286,7 +298,7 @@ pub async fn run<C: DatabaseClient>(
     let workers =
         (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress, &pacer));
     let witnesses = (0..config.servers.len())
-        .map(|server| witness::run::<C>(config, server, &generator, &pacer));
+        .map(|server| witness::run::<C>(server, &generator, &progress, &pacer));
     let (actions, served) = (ActionRunner::<C>::new(config), tokio::sync::Notify::new());
     let maintain = async {
         let on_burst = |cause| {
@@ -388,30 +400,60 @@ const fn stays_with_server(config: &WorkloadConfig, worker: usize) -> bool {
     worker < config.servers.len() && config.servers.len() <= config.concurrency
 }
 
+/// What a worker's next operation is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OpPurpose {
+    /// A write that probes an outage.
+    Probe,
+    Surge,
+    /// A write that a burst or a recovery waits for.
+    Write,
+    /// The same for a read.
+    Read,
+    /// An operation between two bursts.
+    Rest,
+    Mix,
+}
+
+impl OpPurpose {
+    fn next(worker: usize, progress: &WorkloadProgress, pacer: &BurstPacer) -> Self {
+        let owed = pacer.take_operation(worker);
+        match owed.or(progress.awaited_operation(worker)) {
+            _ if progress.quiet_since.get().is_some() => Self::Write,
+            Some(false) => Self::Read,
+            Some(true) => Self::Write,
+            None if pacer.awaits_write(worker) => Self::Write,
+            None if pacer.is_resting() => Self::Rest,
+            None => Self::Mix,
+        }
+    }
+}
+
 /// Chooses a worker's next operation. A new connection starts with a read of the worker's last write.
 fn next_op(
     generator: &mut OpGenerator,
     memory: &mut WorkerMemory,
     is_new: bool,
-    worker: usize,
-    progress: &WorkloadProgress,
-    pacer: &BurstPacer,
+    server: usize,
+    purpose: OpPurpose,
 ) -> WorkloadOp {
-    let is_quiet = progress.quiet_since.get().is_some();
-    let is_awaited =
-        stays_with_server(progress.config, worker) && progress.recoveries.borrow().awaits(worker);
+    match purpose {
+        OpPurpose::Probe => return generator.next(memory, true),
+        OpPurpose::Surge => return generator.next_in_surge(memory),
+        OpPurpose::Read if let Some(read) = generator.read_after_fault(server, memory) => {
+            return read;
+        }
+        _ => {}
+    }
     // A server that fails all reads, or those of missing keys, must still be offered writes.
     let read_back = generator
         .read_back(memory)
         .filter(|_| is_new && !std::mem::take(&mut memory.skips_read_back));
     memory.skips_read_back = read_back.is_some();
-    match read_back {
-        Some(read) => read,
-        None if (pacer.take_read_back(worker) || is_awaited) && !is_quiet => {
-            generator.next_after_fault(memory)
-        }
-        None => generator.next(memory, is_quiet || pacer.awaits_write(worker)),
-    }
+    read_back.unwrap_or_else(|| match purpose {
+        OpPurpose::Rest => generator.next_at_rest(server, memory),
+        _ => generator.next(memory, purpose == OpPurpose::Write),
+    })
 }
 
 /// A worker that `stays` with a server must notice an outage in time, if it has to probe those.
@@ -458,27 +500,22 @@ async fn work<C: DatabaseClient>(
         let (is_quiet, started) = (progress.quiet_since.get().is_some(), Instant::now());
         let longest_rest = longest_rest(config, stays);
         let longest = if is_quiet { RETRY_DELAY } else { longest_rest };
-        let is_probe = stays && progress.begin_probe(&session.target);
-        let is_surge = pacer.surges(worker) && generator.borrow().may_surge();
-        let pause = sleep(generator.borrow_mut().pause().min(longest));
-        let choose = |memory: &mut WorkerMemory, is_new| {
-            let generator = &mut generator.borrow_mut();
-            match (is_probe, is_surge) {
-                (true, _) => generator.next(memory, true),
-                (_, true) => generator.next_in_surge(memory),
-                _ => next_op(generator, memory, is_new, worker, progress, pacer),
-            }
+        let purpose = match OpPurpose::next(worker, progress, pacer) {
+            _ if stays && progress.begin_probe(&session.target) => OpPurpose::Probe,
+            _ if pacer.surges(worker) && generator.borrow().may_surge() => OpPurpose::Surge,
+            purpose => purpose,
         };
+        let pause = sleep(generator.borrow_mut().pause().min(longest));
         let server = session.target.server_index % config.servers.len();
+        let choose = |memory: &mut WorkerMemory, is_new| {
+            next_op(&mut generator.borrow_mut(), memory, is_new, server, purpose)
+        };
         let on_write = |op: &WorkloadOp| {
-            pacer.set_busy(worker, false);
             generator.borrow_mut().on_acknowledged(op);
             pacer.on_write(started);
             progress.on_write(server, started.elapsed(), is_quiet);
         };
-        pacer.set_busy(worker, true);
         let result = attempt(&mut session, &mut memory, choose, on_write).await;
-        pacer.set_busy(worker, false);
         progress.observe(&session.target, &result);
         let has_succeeded = result.is_ok();
         match result.map(|is_write| is_write == Some(true)) {
@@ -509,13 +546,16 @@ async fn work<C: DatabaseClient>(
             session.move_on();
             (refusals, visit) = (0, 0);
         }
-        if is_surge && has_succeeded {
+        if purpose == OpPurpose::Surge && has_succeeded {
             continue;
         }
-        if pacer.is_active() && !pacer.surges(worker) && !pacer.count_operation(worker) {
-            let (rest, delay) = generator.borrow_mut().rest(config.concurrency);
-            let until = started + rest.min(longest_rest);
-            pacer.rest(worker, until, delay).await;
+        if pacer.is_active() && !pacer.surges(worker) {
+            let mut rest = generator.borrow_mut().rest(config.concurrency);
+            let awaited = progress.awaited_operation(worker);
+            rest.resting = rest
+                .resting
+                .min(awaited.map_or(longest_rest, |_| RETRY_DELAY));
+            pacer.rest(worker, started, rest).await;
         } else {
             pause.await;
         }

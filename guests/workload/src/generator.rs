@@ -7,17 +7,20 @@ use chaosrun_sdk::random::ChaosRng;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::bursts::RESTING_INTERVAL;
+use crate::bursts::{RESTING_INTERVAL, WorkerRest};
 use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::mix::OperationMix;
 use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
+use crate::unread::UnreadKeys;
 
 /// Reports look for a value in the traffic, where a small number could be anything.
 const FIRST_VALUE: u64 = 100_001;
 /// The most messages that wait in a queue, so that the final drain is short.
 const MAX_BACKLOG: u64 = 16;
-/// Workers that a burst wakes start within this time, so that their order varies.
-const BURST_SPREAD_NS: u64 = 20_000_000;
+/// Workers that a burst wakes start within this time or a part of it, so that their order varies.
+const BURST_SPREAD_NS: u64 = 16_000_000;
+/// The least time between two volleys.
+const VOLLEY_INTERVAL_NS: u64 = 120_000_000;
 /// The number of keys in each final read of a transactional workload.
 const FINAL_BATCH: usize = 8;
 /// For each [`OpVariation`], one in how many operations has it.
@@ -101,6 +104,7 @@ pub struct OpGenerator {
     pub last_value: u64,
     /// The key of the last acknowledged write of any worker.
     last_acknowledged_key: u64,
+    unread: UnreadKeys,
     /// The lock that was acquired last, until its release, and whether a worker has asked for such a lock.
     held_lock: Option<u64>,
     has_contended: bool,
@@ -139,6 +143,7 @@ impl OpGenerator {
             keys: first + mix.keys,
             last_value,
             last_acknowledged_key: 0,
+            unread: UnreadKeys::new(config.servers.len()),
             held_lock: None,
             has_contended: false,
             last_retired_key: 0,
@@ -150,6 +155,11 @@ impl OpGenerator {
 
     pub fn on_acknowledged(&mut self, op: &WorkloadOp) {
         self.last_acknowledged_key = op.key;
+        match &op.call {
+            Call::Txn(steps) => (steps.iter().filter_map(|step| step.written()))
+                .for_each(|(key, _)| self.unread.on_acknowledged(key)),
+            _ => self.unread.on_acknowledged(op.key),
+        }
         self.held_lock = matches!(op.call, Call::Acquire).then_some(op.key);
     }
 
@@ -173,20 +183,29 @@ impl OpGenerator {
             + rest.unwrap_or_default()
     }
 
-    /// Draws the time between two operations of a resting worker, and its delay if a burst wakes it.
-    pub fn rest(&mut self, concurrency: usize) -> (Duration, Duration) {
+    /// Draws the times until a worker's next operation between bursts. None exceeds the mix's rate.
+    pub fn rest(&mut self, concurrency: usize) -> WorkerRest {
         let mean_ns =
             (RESTING_INTERVAL.as_nanos() as u64 * concurrency as u64).max(self.interval_ns);
-        let rest = Duration::from_nanos(self.rng.below(mean_ns.saturating_mul(2)));
-        (rest, Duration::from_nanos(self.rng.below(BURST_SPREAD_NS)))
+        let spread_ns = BURST_SPREAD_NS >> self.rng.below(4);
+        WorkerRest {
+            resting: Duration::from_nanos(self.rng.below(mean_ns.saturating_mul(2))),
+            volleys: Duration::from_nanos(self.interval_ns.max(VOLLEY_INTERVAL_NS)),
+            delay: Duration::from_nanos(self.rng.below(spread_ns)),
+        }
     }
 
-    /// In half of the calls, stops writing to the key that was written last. A later write would hide a loss.
+    /// Sometimes stops writing to the key that was written last. A later write would hide a loss if it
+    /// overwrites the key, and could repair it otherwise. Each key costs a final read at every server.
     pub fn retire_last_key(&mut self) {
+        let odds = match self.kind {
+            GeneratorKind::Queue => return,
+            GeneratorKind::Register | GeneratorKind::CasRegister | GeneratorKind::RwRegister => 2,
+            _ => 8,
+        };
         let is_last = |active: &ActiveKey| active.last_value == Some(self.last_value);
         if let Some(slot) = self.active.iter().position(is_last)
-            && self.kind != GeneratorKind::Queue
-            && self.rng.below(2) == 0
+            && self.rng.below(odds) == 0
         {
             self.last_retired_key = self.active[slot].key;
             self.retire(slot);
@@ -201,16 +220,34 @@ impl OpGenerator {
         self.keys += 1;
     }
 
-    /// Like [`Self::next`], but a read of a key that a fault may have damaged, if the generator has reads.
-    pub fn next_after_fault(&mut self, worker: &mut WorkerMemory) -> WorkloadOp {
-        let key = match self.rng.below(4) {
-            0 => self.last_retired_key,
-            1 => self.rng.below(self.keys),
-            _ => self.last_acknowledged_key,
-        };
+    /// A read of the newest keys that a server has not been asked for since they were written.
+    fn read_unread(&mut self, server: usize, worker: &WorkerMemory) -> Option<WorkloadOp> {
         self.choice = 0;
+        if let GeneratorKind::ListAppend | GeneratorKind::RwRegister = self.kind {
+            let keys = self.unread.take(server, self.mix.transaction_size as usize);
+            let steps = keys.iter().map(|key| self.read_step(*key));
+            return Some(self.op(*keys.first()?, Call::Txn(steps.collect())));
+        }
+        let key = self.unread.take(server, 1).pop()?;
         self.read(key, worker)
-            .unwrap_or_else(|| self.next(worker, false))
+    }
+
+    /// Like [`Self::next`], but half of the operations read what `server` has not shown yet.
+    pub fn next_at_rest(&mut self, server: usize, worker: &mut WorkerMemory) -> WorkloadOp {
+        let read = (self.rng.below(2) == 0).then(|| self.read_unread(server, worker));
+        read.flatten().unwrap_or_else(|| self.next(worker, false))
+    }
+
+    /// A read of a key that a fault may have damaged, if the generator has reads.
+    pub fn read_after_fault(&mut self, server: usize, worker: &WorkerMemory) -> Option<WorkloadOp> {
+        self.read_unread(server, worker).or_else(|| {
+            let key = match self.rng.below(4) {
+                0 => self.last_retired_key,
+                1 => self.rng.below(self.keys),
+                _ => self.last_acknowledged_key,
+            };
+            self.read(key, worker)
+        })
     }
 
     fn op(&self, key: u64, call: Call) -> WorkloadOp {
@@ -442,10 +479,6 @@ impl OpGenerator {
     /// A read of the worker's last write, which is the one that a failover most likely lost.
     pub fn read_back(&self, worker: &WorkerMemory) -> Option<WorkloadOp> {
         self.read(worker.last_written, worker)
-    }
-
-    pub fn read_last_acknowledged(&self) -> Option<WorkloadOp> {
-        self.read(self.last_acknowledged_key, &WorkerMemory::default())
     }
 
     /// The operations that together read all data.

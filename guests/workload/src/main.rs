@@ -23,6 +23,7 @@ mod server_check;
 mod session;
 mod shared_writes;
 mod signals;
+mod unread;
 mod value;
 mod witness;
 

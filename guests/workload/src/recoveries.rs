@@ -1,36 +1,39 @@
-//! Counts the times that every server has answered a read after the faults had ended.
+//! Counts the times that every server has served again after the faults had ended: it has answered a read,
+//! and has taken a write if it shares the writes.
 //!
-//! Writes go on while one member is stuck, and a later fault may free it. So some timelines wait for this
-//! count.
+//! Writes go on while one member is stuck, and a later fault may free it. So timelines wait for this count.
 
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
 pub struct RecoveryCount {
-    /// The servers that have not answered since the faults ended.
-    silent: BTreeSet<usize>,
+    /// The servers that have yet to serve since the faults ended, each with whether that is a write.
+    awaited: BTreeSet<(usize, bool)>,
     pub count: u64,
 }
 
 impl RecoveryCount {
-    pub fn on_healed(&mut self, servers: usize) {
-        self.silent = (0..servers).collect();
+    pub fn on_healed(&mut self, servers: usize, sharing: &[usize]) {
+        let reads = (0..servers).map(|server| (server, false));
+        self.awaited = reads.collect();
+        self.awaited
+            .extend(sharing.iter().map(|server| (*server, true)));
     }
 
-    /// Returns whether this read has completed a recovery.
-    pub fn on_read(&mut self, server: usize) -> bool {
-        let is_last = self.silent.remove(&server) && self.silent.is_empty();
+    /// Returns whether this operation has completed a recovery.
+    pub fn on_success(&mut self, server: usize, is_write: bool) -> bool {
+        let is_last = self.awaited.remove(&(server, is_write)) && self.awaited.is_empty();
         self.count += u64::from(is_last);
         is_last
     }
 
-    /// Whether a server that has answered reads before has yet to do so again.
-    pub fn awaits(&self, server: usize) -> bool {
-        self.count > 0 && self.silent.contains(&server)
+    /// Whether a server that has recovered before has yet to serve a write or a read again.
+    pub fn awaits(&self, server: usize, is_write: bool) -> bool {
+        self.count > 0 && self.awaited.contains(&(server, is_write))
     }
 
     pub fn stop_waiting(&mut self) {
-        self.silent.clear();
+        self.awaited.clear();
     }
 }
 
@@ -39,21 +42,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recovery_needs_a_read_at_each_server() {
+    fn a_recovery_needs_a_read_at_each_server_and_a_write_at_those_that_share_them() {
         let mut recoveries = RecoveryCount::default();
-        assert!(!recoveries.on_read(0));
-        recoveries.on_healed(2);
-        assert!(!recoveries.awaits(1));
+        assert!(!recoveries.on_success(0, false));
+        recoveries.on_healed(2, &[]);
+        assert!(!recoveries.awaits(1, false));
         assert_eq!(
-            [0, 0, 1, 1].map(|server| recoveries.on_read(server)),
+            [0, 0, 1, 1].map(|server| recoveries.on_success(server, false)),
             [false, false, true, false]
         );
-        recoveries.on_healed(2);
-        recoveries.on_read(0);
+        recoveries.on_healed(2, &[1]);
+        recoveries.on_success(0, false);
         assert_eq!(
-            [0, 1].map(|server| recoveries.awaits(server)),
+            [0, 1].map(|server| recoveries.awaits(server, false)),
             [false, true]
         );
-        assert_eq!(recoveries.count, 1);
+        assert!(!recoveries.on_success(1, false) && recoveries.awaits(1, true));
+        assert!(recoveries.on_success(1, true));
+        assert_eq!(recoveries.count, 2);
     }
 }

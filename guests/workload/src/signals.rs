@@ -1,6 +1,6 @@
-//! The host's signals to a running workload. Init starts a process for each, which sends its arguments as a
-//! datagram: `start`, `fault`, `healed`, `surge`, `ebb`, `quiet`, or an action with its server's node and
-//! its choice.
+//! The host's signals to a running workload. Each is a datagram with one word to a line: `start`, `fault`,
+//! `healed`, `surge`, `ebb`, `quiet`, or an action with its server's node, its choice and the sender's PID.
+//! Init sends those of bursts and surges itself, and starts a process for each of the others.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -48,13 +48,15 @@ fn reply_address(pid: u32) -> io::Result<SocketAddr> {
 pub fn send(words: &[String]) -> io::Result<bool> {
     let (pid, path) = (std::process::id(), socket_path()?);
     let socket = UnixDatagram::bind_addr(&reply_address(pid)?)?;
-    let message = serde_json::to_vec(&(pid, words))?;
+    let is_action = words.len() > 1;
+    let mut message = words.join("\n");
+    message.extend(is_action.then(|| format!("\n{pid}")));
     // With some readiness conditions, the scenario can start before the instance listens.
-    while socket.send_to(&message, &path).is_err() {
+    while socket.send_to(message.as_bytes(), &path).is_err() {
         std::thread::sleep(Duration::from_millis(100));
     }
     let mut reply = [1];
-    if words.len() > 1 {
+    if is_action {
         socket.recv(&mut reply)?;
     }
     Ok(reply == [1])
@@ -70,19 +72,20 @@ impl SignalSocket {
     pub async fn receive(&self) -> io::Result<HostSignal> {
         let mut buffer = [0; 1024];
         let length = self.0.recv(&mut buffer).await?;
-        let (sender, words): (u32, Vec<String>) = serde_json::from_slice(&buffer[..length])?;
-        Ok(match &words[..] {
-            [name, node, choice] => HostSignal::Action(ActionRequest {
-                name: name.clone(),
-                node: node.clone(),
+        let text = String::from_utf8_lossy(&buffer[..length]);
+        Ok(match Vec::from_iter(text.lines())[..] {
+            [name, node, choice, sender] => HostSignal::Action(ActionRequest {
+                name: name.to_owned(),
+                node: node.to_owned(),
                 choice: choice.parse().map_err(io::Error::other)?,
                 has_succeeded: false,
-                sender,
+                sender: sender.parse().map_err(io::Error::other)?,
             }),
-            [phase] if phase == "start" => HostSignal::Start,
-            [phase] if phase == "fault" => HostSignal::Burst(BurstCause::Fault),
-            [phase] if phase == "healed" => HostSignal::Burst(BurstCause::Healed),
-            [phase] if phase == "surge" || phase == "ebb" => HostSignal::Surge(phase == "surge"),
+            ["start"] => HostSignal::Start,
+            ["fault"] => HostSignal::Burst(BurstCause::Fault),
+            ["healed"] => HostSignal::Burst(BurstCause::Healed),
+            ["surge"] => HostSignal::Surge(true),
+            ["ebb"] => HostSignal::Surge(false),
             _ => HostSignal::Quiet,
         })
     }

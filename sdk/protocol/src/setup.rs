@@ -60,6 +60,8 @@ pub const REGISTERS_EVENT: &str = "chaosrun.registers";
 
 /// A built-in `program` whose arguments are the addresses of all services that have stopped.
 pub const STOPPED_SERVICES: &str = "chaosrun:stopped-services";
+/// A built-in `program` that sends a datagram. Its arguments are the path of a Unix socket, and the text.
+pub const SEND_DATAGRAM: &str = "chaosrun:send-datagram";
 /// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
 pub const BY_PROBE: &str = "chaosrun_probe";
 /// The program that `ANTITHESIS_STOP_FAULTS` names.

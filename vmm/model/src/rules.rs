@@ -191,6 +191,8 @@ rules! {
         /// [stores what they asked for](#recorded-faults). Runs
         /// [wait for a slow system](VERDICTS.md#recovery).
         OpenPolicies,
+        /// init signals a burst or a surge to a workload itself, instead of starting a process for that.
+        DirectSignals,
     }
 }
 
@@ -286,6 +288,11 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         5,
         "A load sends all its output and its reports, and loads and checks exit with the code of their \
          command.",
+    ),
+    (
+        5,
+        "init skips kernel threads when it looks for a program's processes. A workload in bursts reads each \
+         acknowledged key at every server.",
     ),
     (5, "DNS answers have Docker's TTL and size limit."),
     (

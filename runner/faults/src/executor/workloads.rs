@@ -5,17 +5,19 @@
 
 use chaosrun_protocol::control::Action;
 use chaosrun_protocol::node::BIN;
+use chaosrun_protocol::setup::SEND_DATAGRAM;
 
 use crate::control::NodeControl;
 use crate::control::ledger::COMPLETED_LAGS;
 use crate::control::queue::ScheduledEvent;
 use crate::{Cue, FaultExecutor, RequestSource};
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::WriteSurge;
 use chaosrun_language::plan::model::GuestSource;
 use chaosrun_language::scenario::vocab::Family;
 use chaosrun_outcome::outcome::event::InjectedFault;
 
-/// The name of the processes that signal bursts.
+/// The name of the processes that signal bursts, before [`ModelRule::DirectSignals`].
 pub const BURST_PROCESS: &str = "chaosrun-burst";
 /// The delay of a burst after a guest's report, besides the latency of networks. It must exceed the length
 /// of a window, whose end would otherwise decide the time.
@@ -40,7 +42,10 @@ impl<'p> FaultExecutor<'p> {
     }
 
     pub(crate) fn signal_burst(&mut self) {
-        let is_disturbed = !self.control.nodes.down().is_empty()
+        let is_restarting = self.plan.has(ModelRule::DirectSignals)
+            && (self.control.nodes.all()).any(|(_, status)| status.is_ready == Some(false));
+        let is_disturbed = is_restarting
+            || !self.control.nodes.down().is_empty()
             || self.active.values().any(|fault| fault.has_burst);
         if !is_disturbed {
             self.acknowledgements.on_faults_healed();
@@ -132,13 +137,20 @@ impl NodeControl<'_> {
         let plan = self.plan;
         for (name, guest) in &plan.guests {
             if matches!(guest.program, GuestSource::Workload { .. }) {
+                let (path, word) = (format!("{BIN}/{name}"), phase.to_owned());
+                let (process, program, args) = match phase {
+                    // These must arrive, so a process repeats them until the workload listens.
+                    "start" | "quiet" => (format!("{name}-{phase}"), path, vec![word]),
+                    _ if plan.has(ModelRule::DirectSignals) => {
+                        let args = vec![format!("{path}.socket"), word];
+                        (String::new(), SEND_DATAGRAM.to_owned(), args)
+                    }
+                    _ => (BURST_PROCESS.to_owned(), path, vec![word]),
+                };
                 let action = Action::Run {
-                    process: match phase {
-                        "start" | "quiet" => format!("{name}-{phase}"),
-                        _ => BURST_PROCESS.to_owned(),
-                    },
-                    program: format!("{BIN}/{name}"),
-                    args: vec![phase.to_owned()],
+                    process,
+                    program,
+                    args,
                     like: None,
                 };
                 self.send_to_init(self.index.workload_node(), action);
