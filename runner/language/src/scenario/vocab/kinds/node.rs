@@ -149,6 +149,7 @@ fault!(
         )
         .required(),],
         LASTING,
+        LAGGING,
         COMMON
     ]
 );
