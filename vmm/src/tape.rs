@@ -75,7 +75,7 @@ pub fn sdk_stream(owner: &str) -> String {
 }
 
 /// The policies that a search has turned on for a run. The VMM stores them, and never interprets them.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TapeHints {
     /// Faults come in bursts instead of independently.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -107,9 +107,9 @@ pub struct TapeHints {
     /// A fault at one call: its node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,
-    /// The steps of a trial, each with its class, node, aim and site. Unused ones are all zeros.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trial: Option<[[u32; 4]; 12]>,
+    /// The steps of a trial, each with its class, node, aim and moment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trial: Vec<[u32; 4]>,
     /// Moves the start of the quiet period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_after_ns: Option<u64>,
@@ -436,7 +436,7 @@ mod tests {
     fn hints_affect_no_stream_and_survive_reseeding() {
         let mut tape = Tape::new(1);
         (tape.hints.dense, tape.hints.steps) = (true, Some(7));
-        let hints = tape.hints;
+        let hints = tape.hints.clone();
         assert_eq!(first(&tape, "a", 4), first(&Tape::new(1), "a", 4));
         tape.reseed(StreamTopic::Schedule, 2);
         assert_eq!(tape.hints, hints);

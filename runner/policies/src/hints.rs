@@ -84,7 +84,7 @@ impl TapePolicy for Tape {
             StreamTopic::Schedule => hints.steps = None,
             StreamTopic::Faults => {
                 hints.probe = None;
-                hints.trial = None;
+                hints.trial.clear();
                 hints.quiet_after_ns = None;
             }
             StreamTopic::Inputs => {}

@@ -8,7 +8,7 @@ use chaosrun_vmm::world::OperationCommand;
 use crate::policy_set::PolicySet;
 use crate::released::TimelineSurvey;
 use crate::schedule::Schedule;
-use crate::trials::TrialRecord;
+use crate::trials::TrialPolicy;
 use crate::{CallWatch, FaultPolicy, GuestOutput, PolicyEvent};
 
 /// The faults that a run takes from a recording.
@@ -202,10 +202,10 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
-    /// What the current trial has recorded. A replay has nothing.
-    pub fn trial_record(&self) -> Option<TrialRecord<'_>> {
+    /// The current trial. A replay has none.
+    pub fn trial(&self) -> Option<&TrialPolicy> {
         match &self.chooser {
-            Chooser::Policies(policies) => policies.trial_record(),
+            Chooser::Policies(policies) => policies.trial(),
             Chooser::Log(_) => None,
         }
     }

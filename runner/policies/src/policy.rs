@@ -10,7 +10,7 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::trace::{CallEvent, CallTrap};
 
 use crate::schedule::Schedule;
-use crate::trials::TrialRecord;
+use crate::trials::TrialPolicy;
 
 /// Turns what happens in a run into requests for faults.
 ///
@@ -26,8 +26,8 @@ pub trait FaultPolicy: dyn_clone::DynClone + Send + Sync {
         CallWatch::Nothing
     }
 
-    /// What it has recorded for a search since the last fork.
-    fn trial_record(&self) -> Option<TrialRecord<'_>> {
+    /// Itself, if it is running a trial for a search.
+    fn trial(&self) -> Option<&TrialPolicy> {
         None
     }
 }

@@ -5,7 +5,7 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 
 use crate::released::ReleasedPolicies;
 use crate::schedule::Schedule;
-use crate::trials::TrialRecord;
+use crate::trials::TrialPolicy;
 use crate::{CallWatch, FaultPolicy, PolicyEvent};
 
 #[derive(Clone)]
@@ -52,15 +52,15 @@ impl<'p> PolicySet<'p> {
         current.fold(released.max(self.schedule.watches(executor)), Ord::max)
     }
 
-    pub fn trial_record(&self) -> Option<TrialRecord<'_>> {
-        self.current.iter().find_map(|policy| policy.trial_record())
+    pub fn trial(&self) -> Option<&TrialPolicy> {
+        self.current.iter().find_map(|policy| policy.trial())
     }
 
     /// Draws all decisions from `tape` from `now` on.
     pub fn switch_tape(&mut self, now: u64, tape: &Tape, executor: &mut FaultExecutor<'p>) {
         let previous = &self.schedule.random.tape.clone();
         let choices = |tape: &Tape| {
-            let hints = tape.hints;
+            let hints = &tape.hints;
             let flags = [
                 hints.storms,
                 hints.ambushes,

@@ -133,7 +133,10 @@ impl ScheduledFault {
                     .named
                     .get("lasted_ns")
                     .and_then(|ns| ns.as_u64())
-                && let Some(step) = faults.iter_mut().rfind(|begun| is_same(&begun.fault))
+                && let Some(step) = faults.iter_mut().rfind(|begun| {
+                    // Partitions among the same nodes can overlap.
+                    is_same(&begun.fault) && begun.at_ns <= at_ns.saturating_sub(ns)
+                })
             {
                 // The next step, a successful write, or a crash of the slow node may have ended it early.
                 step.fault = step.fault.clone().lasting(ns);
@@ -254,7 +257,7 @@ impl Reproducer {
             .saturating_sub(plan.faults.quiet_from_ns);
         for fork in &mut self.forks {
             (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
-            (fork.lag, fork.trial) = (None, None);
+            (fork.lag, fork.trial) = Default::default();
             (fork.calm, fork.dense, fork.probe, fork.quiet_after_ns) = Default::default();
         }
         self
@@ -429,10 +432,10 @@ fn run_node(
             .prop("lag", fork.lag)
             .prop("quiet-after", fork.quiet_after_ns.map(duration))
             .children(fork.probe.map(|it| NodeBuilder::new("probe").args(it)))
-            .children(fork.trial.map(|steps| {
-                let last = steps.iter().rposition(|step| *step != [0; 4]).unwrap_or(0);
-                NodeBuilder::new("trial").args(steps[..=last].concat())
-            }))
+            .children(
+                (!fork.trial.is_empty())
+                    .then(|| NodeBuilder::new("trial").args(fork.trial.concat())),
+            )
             .inline()
     };
     let decide = |decision: &DecisionSpec| {

@@ -54,8 +54,8 @@ use stages::LongRun;
 const MAX_WITNESSES: usize = 3;
 /// The number of branches that a search with probes plans before it has any result.
 const FIRST_WINDOW: u64 = 1;
-/// The same for a search with trials, all of which start from a steady state.
-const FIRST_STEADY_STATES: u64 = 2;
+/// The same for a search with trials. Each result shows them new moments, so its window grows slowly.
+const FIRST_TRIALS: u64 = 2;
 /// Short branches are shortened to about this many instructions.
 const SHORT_BRANCH_INSTRUCTIONS: u128 = 100_000_000;
 
@@ -252,7 +252,7 @@ impl Search {
         if islands.is_none() {
             // Probes need the calls of a branch, so the first ones leave most of the window to them.
             let first = match search.observes_calls() {
-                _ if search.portfolio.uses(SearchTechnique::Trials) => FIRST_STEADY_STATES,
+                _ if search.portfolio.uses(SearchTechnique::Trials) => FIRST_TRIALS,
                 true if search.portfolio.starts_dense(0) => u64::MAX,
                 true => FIRST_WINDOW.max(search.portfolio.own_seeds.len() as u64),
                 false => u64::MAX,
@@ -330,7 +330,7 @@ impl Search {
         } else {
             &[]
         });
-        let (new_moments, steady_state) = self.admit_trial(&branch, result, is_usable);
+        let new_moments = self.admit_trial(&branch, result);
         let new_sites = self.portfolio.sites.record(self.branches, &branch, &sites) + new_moments;
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();
@@ -351,9 +351,7 @@ impl Search {
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
         let usable_end_ns = (is_usable && !summary.run_ended).then_some(summary.at_ns);
-        let node_id = node_id
-            .or(steady_state)
-            .or_else(|| self.admit_lag(&branch, usable_end_ns, novelty.edges));
+        let node_id = node_id.or_else(|| self.admit_lag(&branch, usable_end_ns, novelty.edges));
         let length_ns = summary
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
@@ -373,8 +371,16 @@ impl Search {
         if self.is_between_rounds() {
             self.rounds.push(std::mem::take(&mut self.round));
         }
-        (self.planned.len() as u64..self.settings.branches).for_each(|_| self.plan());
+        (self.planned.len() as u64..self.window()).for_each(|_| self.plan());
         node_id
+    }
+
+    /// The number of branches that are planned after a result.
+    fn window(&self) -> u64 {
+        match self.portfolio.uses(SearchTechnique::Trials) {
+            true => (FIRST_TRIALS + self.branches / 3).min(self.settings.branches),
+            false => self.settings.branches,
+        }
     }
 
     fn record_outside_routes(&mut self, branch: &PlannedBranch, at_ns: u64, routes: &[u64]) {
@@ -489,7 +495,6 @@ impl Search {
         candidates
             .chain(self.portfolio.sites.node_ids())
             .chain(self.portfolio.lag.node_ids())
-            .chain(self.portfolio.trials.node_ids())
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

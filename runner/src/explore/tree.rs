@@ -185,8 +185,7 @@ impl SearchTree {
             (seed != node.tape.seed_of(topic)).then_some(seed)
         };
         let schedule = Some(tape.schedule()).filter(|now| *now != node.tape.schedule());
-        let hints = tape.hints;
-        let before = node.tape.hints;
+        let (hints, before) = (&tape.hints, &node.tape.hints);
         let fork = ForkSpec {
             at_ns: node.at_ns - self.get(ROOT).at_ns,
             faults: new_seed(StreamTopic::Faults),
@@ -202,11 +201,15 @@ impl SearchTree {
             bursts: Some(hints.bursts).filter(|now| *now != before.bursts),
             lag: Some(hints.lag).filter(|now| *now != before.lag),
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
-            trial: new_seed(StreamTopic::Faults).and(hints.trial),
+            trial: new_seed(StreamTopic::Faults).map_or_else(Vec::new, |_| hints.trial.clone()),
             quiet_after_ns: new_seed(StreamTopic::Faults).and(hints.quiet_after_ns),
             ..ForkSpec::default()
         };
-        (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
+        let unchanged = ForkSpec {
+            at_ns: fork.at_ns,
+            ..ForkSpec::default()
+        };
+        (fork != unchanged).then_some(fork)
     }
 
     /// Checks that deserialized nodes form a tree whose times ascend up to `end_ns`.
@@ -253,12 +256,12 @@ mod tests {
         let expected = [
             ForkSpec {
                 faults: Some(2),
-                ..none
+                ..none.clone()
             },
             ForkSpec {
                 at_ns: 200,
                 inputs: Some(4),
-                ..none
+                ..none.clone()
             },
         ];
         assert_eq!(forks, expected);

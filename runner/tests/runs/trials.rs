@@ -15,7 +15,7 @@ fn tried(counts: &Value) -> u64 {
 #[test]
 #[ignore = "takes over 10 CPU seconds"]
 fn a_sound_store_passes_with_any_workers_and_the_reports_say_what_was_tried() {
-    let project = store(r#"variant="sound"; explore techniques="trials" branches=4 rounds=4"#);
+    let project = store(r#"variant="sound"; explore branches=4 rounds=3"#);
     let result = project.invoke(&["test.kdl", "--jobs=1", "--out=out"]);
     result.exits(PASSED).prints(" single faults, and ");
     let trials = &result.report()["exploration"]["trials"];
@@ -36,11 +36,11 @@ fn a_sound_store_passes_with_any_workers_and_the_reports_say_what_was_tried() {
         &[
             "explore",
             "test.kdl",
-            "--rounds=3",
+            "--rounds=2",
             "--jobs=3",
             "--out=other",
         ][..],
-        &["resume", "other", "--rounds=4", "--jobs=2"],
+        &["resume", "other", "--rounds=3", "--jobs=2"],
     ] {
         project.invoke(args).exits(PASSED);
     }
@@ -52,7 +52,7 @@ fn a_sound_store_passes_with_any_workers_and_the_reports_say_what_was_tried() {
 #[test]
 #[ignore = "takes over 10 CPU seconds"]
 fn the_failure_of_a_trial_becomes_explicit_faults() {
-    let project = store(r#"variant="upgrade"; explore techniques="trials" stop-after=1"#);
+    let project = store(r#"variant="upgrade"; explore stop-after=1"#);
     project.run(&[]).exits(PROPERTY_FAILED);
     let finding = reproducible_finding(&project);
     assert!(

@@ -7,11 +7,11 @@ use super::Plan;
 use super::model::InterleaveSpec;
 
 /// The most faults that one fork can ask of a trial.
-pub const MAX_TRIAL_STEPS: usize = 12;
+pub const MAX_TRIAL_STEPS: usize = 256;
 
 /// A point in time from which random choices come from other seeds. Absent fields keep their
 /// previous setting.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Fork")]
 pub struct ForkSpec {
     /// The time of the fork, counted from when all nodes are ready.
@@ -57,9 +57,9 @@ pub struct ForkSpec {
     /// A fault at a call site: the numbers of the node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,
-    /// The steps of a trial, each with the numbers of its class, node, aim and site. Unused ones are zeros.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trial: Option<[[u32; 4]; MAX_TRIAL_STEPS]>,
+    /// The steps of a trial, each with the numbers of its class, node, aim and moment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trial: Vec<[u32; 4]>,
     /// Begins the quiet period this long after the fork, and ends the run once everything is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_after_ns: Option<u64>,
@@ -73,7 +73,8 @@ impl ForkSpec {
     /// Whether a dense timeline or a trial begins here, or goes on after a server has fallen behind.
     #[must_use]
     pub const fn starts_dense_faults(&self) -> bool {
-        matches!((self.dense, self.lag), (Some(true), _) | (_, Some(false))) || self.trial.is_some()
+        matches!((self.dense, self.lag), (Some(true), _) | (_, Some(false)))
+            || !self.trial.is_empty()
     }
 }
 

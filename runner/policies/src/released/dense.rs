@@ -213,8 +213,7 @@ impl AimedFaults {
     /// Abandons the fault that is being aimed, and starts again if the tape is dense.
     pub(super) fn schedule_dense(&mut self, now: u64, cx: &mut PolicyContext<'_, '_>) {
         self.stop_dense(cx);
-        let is_trial = cx.schedule.random.tape.hints.trial.is_some();
-        if cx.is_dense() && !is_trial && now < cx.executor.quiet_from_ns() {
+        if cx.is_dense() && !cx.is_trial() && now < cx.executor.quiet_from_ns() {
             self.await_recovery(now);
             let delay_ns = if self.dense.lag.has_laggard() {
                 TICK_NS

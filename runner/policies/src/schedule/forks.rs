@@ -34,7 +34,7 @@ impl PolicyContext<'_, '_> {
     /// Moves the start of the quiet period to where the tape wants it.
     pub(crate) fn reschedule_quiet(&mut self) {
         let (hints, latest) = (
-            self.schedule.random.tape.hints,
+            &self.schedule.random.tape.hints,
             self.plan.faults.quiet_from_ns,
         );
         let early = hints

@@ -54,9 +54,7 @@ impl<'p> PolicyContext<'_, 'p> {
         let possible = self.enabled_kinds(possible);
         let is_replaced = only_acts && possible.is_empty()
             || self.gives_way_to_search(&generator.kinds)
-            || self.schedule.bias.aims_all_actions
-            // A trial has its actions among its steps.
-            || self.schedule.random.tape.hints.trial.is_some();
+            || self.schedule.bias.aims_all_actions;
         if !is_replaced {
             self.executor.count_firing(&generator.name);
         }

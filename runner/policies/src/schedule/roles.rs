@@ -236,8 +236,8 @@ impl PolicyContext<'_, '_> {
     }
 
     pub(super) fn on_role_tick(&mut self, at: u64) {
-        if self.schedule.bias.is_dense || self.schedule.watches(self.executor) != CallWatch::Nothing
-        {
+        let sees_calls = self.schedule.bias.is_dense || self.is_trial();
+        if sees_calls || self.schedule.watches(self.executor) != CallWatch::Nothing {
             self.set_timer(at + TICK_NS, ScheduleTimer::RoleTick);
             let nodes = self.executor.nodes();
             let budget = self.executor.budget();

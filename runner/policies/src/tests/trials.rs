@@ -1,7 +1,7 @@
-//! Tests of the steps of trials. No node makes a call here, so they are single faults.
+//! Tests of the steps of trials. No node makes a call here, so they are single faults, or follow a line.
 
 use super::*;
-use crate::trials::{TrialAim, TrialFault, TrialStep};
+use crate::trials::{MomentKind, TrialAim, TrialFault, TrialRecord, TrialStep};
 use chaosrun_vmm::trace::CallPhase;
 
 fn promising(tolerates: &str) -> Plan {
@@ -10,83 +10,133 @@ fn promising(tolerates: &str) -> Plan {
     ))
 }
 
-/// The stages of the faults of a trial with their times, and the start of its quiet period. Writes succeed
-/// only at `serves`.
+fn single(fault: TrialFault) -> TrialStep {
+    TrialStep::new(fault, 0, TrialAim::Leader)
+}
+
+struct Trial {
+    /// The stages of the faults with their times.
+    stages: Vec<(u64, FaultTransition, FaultEvent)>,
+    quiet_ns: u64,
+    record: TrialRecord,
+}
+
+impl Trial {
+    /// The indices of the steps that have struck, without their sequels.
+    fn struck(&self) -> Vec<usize> {
+        Vec::from_iter(self.record.injected.iter().filter_map(|it| it.step))
+    }
+}
+
+/// `guests` reports what has happened before each deadline.
 fn trial(
     plan: &Plan,
-    faults: &[TrialFault],
-    serves: impl Fn(u64) -> bool,
-) -> (Vec<(u64, String)>, u64) {
-    let mut steps = [[0; 4]; 12];
-    for (numbers, &fault) in steps.iter_mut().zip(faults) {
-        let aim = TrialAim::Leader;
-        *numbers = TrialStep {
-            fault,
-            node: 0,
-            aim,
-        }
-        .to_numbers();
-    }
-    let mut tape = tape(plan, 1);
-    (tape.hints.dense, tape.hints.trial) = (true, Some(steps));
+    seed: u64,
+    steps: &[TrialStep],
+    guests: impl Fn(&mut FaultInjector<'_>, u64),
+) -> Trial {
+    let mut tape = tape(plan, seed);
+    tape.hints.dense = true;
+    tape.hints.trial = steps.iter().map(|&step| step.into()).collect();
     let mut injector = FaultInjector::new(plan, &tape, None);
     (0..plan.nodes.len()).for_each(|node| injector.on_init_listening(0, node));
     let mut stages = Vec::new();
     while let Some(at) = injector.executor.next_deadline().filter(|at| *at <= 30 * S) {
-        if serves(at) {
-            injector.executor.acknowledgements.on_success(at);
-        }
+        guests(&mut injector, at);
         for action in injector.advance(at) {
-            if let FaultAction::Record { stage, fault, .. } = action {
-                stages.push((at, format!("{stage:?} {}", fault.name)));
+            match action {
+                FaultAction::Record { stage, fault, .. } => stages.push((at, stage, fault)),
+                FaultAction::World(WorldCommand::Start { node }) => {
+                    injector.on_init_listening(at, node);
+                }
+                _ => {}
             }
         }
     }
-    (stages, injector.executor.quiet_from_ns())
+    Trial {
+        stages,
+        quiet_ns: injector.executor.quiet_from_ns(),
+        record: injector.trial().unwrap().record(),
+    }
+}
+
+fn serving_from(from_ns: u64) -> impl Fn(&mut FaultInjector<'_>, u64) {
+    move |injector, at| {
+        if at >= from_ns || at < 280 * MS {
+            injector.executor.acknowledgements.on_success(at);
+        }
+    }
 }
 
 #[test]
-fn steps_take_turns_and_then_the_quiet_period_begins() {
-    let faults = [TrialFault::Isolate, TrialFault::PAUSE];
-    let (stages, quiet_ns) = trial(&promising(""), &faults, |_| true);
-    let names = Vec::from_iter(stages.iter().map(|(_, name)| name));
-    assert_eq!(
-        names,
-        [
-            "Begin partition",
-            "End partition",
-            "Begin pause",
-            "End pause"
-        ]
-    );
+fn steps_take_turns_and_the_quiet_period_follows_the_last_recovery() {
+    let steps = [TrialFault::Isolate, TrialFault::Wait, TrialFault::PAUSE].map(single);
+    let mut sequels = 0;
+    for seed in 0..20 {
+        let trial = trial(&promising(""), seed, &steps, serving_from(0));
+        assert_eq!(trial.struck(), [0, 1, 2], "seed {seed}");
+        let (last_ns, ..) = trial.stages.last().unwrap();
+        assert!((*last_ns..last_ns + 4 * S).contains(&trial.quiet_ns));
+        sequels += trial.record.injected.len() - steps.len();
+    }
+    assert!(sequels >= 5, "{sequels}");
+}
+
+#[test]
+fn most_outages_wait_for_the_failover_and_some_end_before_it() {
+    let (steps, failover_ns) = ([single(TrialFault::Isolate)], 3_200 * MS);
+    let plan = promising("outage=\"3s\"; workload set client=redis");
+    let trials = (0..300).map(|seed| trial(&plan, seed, &steps, serving_from(failover_ns)));
+    let alone = trials.filter(|it| it.record.injected.len() == 1);
+    let ends = Vec::from_iter(alone.map(|it| it.stages[1].0));
+    let (waiting, brief): (Vec<u64>, Vec<u64>) = ends.iter().partition(|ns| **ns >= failover_ns);
+    assert!(waiting.len() > brief.len() && !brief.is_empty(), "{ends:?}");
+    assert!(brief.iter().all(|ns| *ns < 1_400 * MS), "{ends:?}");
+}
+
+#[test]
+fn a_stuck_system_gets_no_step_that_could_revive_it() {
+    let steps = [TrialFault::Blackout, TrialFault::POWER_LOSS].map(single);
+    let mut trials =
+        (0..20).map(|seed| trial(&promising(""), seed, &steps, serving_from(u64::MAX)));
+    let alone = trials.find(|it| it.record.injected.len() == 1).unwrap();
     assert!(
-        (stages[3].0..stages[3].0 + 2 * S).contains(&quiet_ns),
-        "{stages:?} {quiet_ns}"
+        (5 * S..6 * S).contains(&alone.quiet_ns),
+        "{}",
+        alone.quiet_ns
     );
 }
 
 #[test]
-fn a_fault_lasts_until_the_system_serves_again() {
-    let end_ns = |failover_ns| {
-        trial(&promising(""), &[TrialFault::Isolate], |at| {
-            at >= failover_ns
-        })
-        .0[1]
-            .0
+fn a_rare_step_interrupts_the_reaction_to_another_and_the_moment_is_recorded() {
+    let interruption = TrialStep {
+        aim: TrialAim::Line(7),
+        is_rare: true,
+        ..single(TrialFault::PAUSE)
     };
-    let delay_ns = end_ns(2_500 * MS) - end_ns(500 * MS);
-    assert!(delay_ns.abs_diff(2 * S) <= 20 * MS, "{delay_ns}");
-}
-
-#[test]
-fn a_stuck_system_gets_no_fault_that_could_revive_it() {
-    let (stages, _) = trial(
-        &promising(""),
-        &[TrialFault::Isolate, TrialFault::PAUSE],
-        |_| false,
+    let steps = [interruption, single(TrialFault::LongestIsolation)];
+    let trial = trial(&promising(""), 1, &steps, |injector, at| {
+        serving_from(0)(injector, at);
+        if at == 5_010 * MS {
+            let (text, rare_class) = ("became leader", Some(7 << 32));
+            injector.observe(Some(at), 3, GuestOutput::Activity { text, rare_class });
+        }
+    });
+    assert_eq!(trial.struck(), [1, 0]);
+    let is_pause = |(at, _, fault): &&(u64, _, FaultEvent)| *at >= 5 * S && fault.name == "pause";
+    let (at, _, pause) = trial.stages.iter().find(is_pause).unwrap();
+    assert!(
+        *at < 5_300 * MS && pause.affected_nodes == ["n4"],
+        "{at} {pause:?}"
     );
-    let names = Vec::from_iter(stages.iter().map(|(_, name)| name));
-    assert_eq!(names, ["Begin partition", "End partition"]);
+    let [seen] = trial.record.moments[..] else {
+        panic!("{:?}", trial.record);
+    };
+    assert_eq!(
+        (seen.moment.node, seen.moment.kind, seen.moment.id),
+        (0, MomentKind::Line, 7)
+    );
+    assert!(seen.cause.is_some() && (seen.intervals, seen.calm_intervals) == (1, 0));
 }
 
 #[test]
@@ -94,36 +144,74 @@ fn only_promised_classes_are_permitted_or_injected() {
     let least = promising("power-loss=#false");
     let most = promising(r#"clock-drift="10%" { disks "failing" "lost" }"#);
     use TrialFault as F;
-    for fault in [
-        F::POWER_LOSS,
-        F::Blackout,
-        F::NODE_KILL,
-        F::SlowClock,
-        F::ERROR,
-    ] {
+    let unpromised = [F::POWER_LOSS, F::Blackout, F::NODE_KILL, F::ERROR];
+    for fault in unpromised {
         assert!(F::permitted(&most, 0).contains(&fault), "{fault:?}");
         assert!(!F::permitted(&least, 0).contains(&fault), "{fault:?}");
-        assert_eq!(trial(&least, &[fault], |_| true).0, []);
+        assert!(
+            trial(&least, 1, &[single(fault)], serving_from(0))
+                .stages
+                .is_empty()
+        );
     }
     assert!(!F::permitted(&promising("down=1"), 0).contains(&F::Blackout));
+
+    let steps = [F::KILL, F::Isolate, F::PAUSE, F::KILL, F::CutLink].map(single);
+    let trials = (0..40).map(|seed| trial(&least, seed, &steps, serving_from(0)));
+    let names = trials
+        .flat_map(|it| it.stages)
+        .map(|(_, _, fault)| fault.name);
+    assert_eq!(
+        Vec::from_iter(BTreeSet::from_iter(names)),
+        ["partition", "pause", "process-kill"]
+    );
+}
+
+#[test]
+fn faults_keep_to_the_durations_that_their_block_states() {
+    let plan =
+        plan(r#"random rate="1/1000h" from="partition,pause" for="200ms..300ms"; quiet "5s""#);
+    let steps = [
+        TrialFault::LongestIsolation,
+        TrialFault::PAUSE,
+        TrialFault::Isolate,
+    ]
+    .map(single);
+    for seed in 0..20 {
+        let trial = trial(&plan, seed, &steps, serving_from(0));
+        let times = |wanted| {
+            let stages = trial
+                .stages
+                .iter()
+                .filter(move |(_, stage, _)| *stage == wanted);
+            Vec::from_iter(stages.map(|(at, ..)| *at))
+        };
+        let (begins, ends) = (times(FaultTransition::Begin), times(FaultTransition::End));
+        assert!(begins.len() >= 2 && begins.len() == ends.len());
+        for (begin, end) in begins.iter().zip(ends) {
+            assert!(
+                (200 * MS..=300 * MS).contains(&(end - begin)),
+                "seed {seed}"
+            );
+        }
+    }
 }
 
 #[test]
 fn each_step_survives_its_stored_form() {
-    let mut aims = vec![TrialAim::Leader, TrialAim::Follower];
-    for point in [(7, CallPhase::Before), (u32::MAX, CallPhase::After)] {
-        aims.extend([TrialAim::Exact, TrialAim::Routine, TrialAim::Rare].map(|aim| aim(point)));
-    }
+    let mut aims = vec![TrialAim::Leader, TrialAim::Follower, TrialAim::Line(3)];
+    let phases = [CallPhase::Before, CallPhase::After, CallPhase::Flush(1)];
+    aims.extend(phases.map(|phase| TrialAim::Call(u32::MAX, phase)));
     for fault in (0..).map_while(|number| TrialFault::try_from(number).ok()) {
-        for &aim in &aims {
+        for (&aim, is_rare) in aims.iter().zip([false, true].into_iter().cycle()) {
             let step = TrialStep {
-                fault,
-                node: 2,
-                aim,
+                is_rare,
+                is_alone: !is_rare,
+                ..TrialStep::new(fault, 2, aim)
             };
-            assert_eq!(TrialStep::from_numbers(step.to_numbers()), Some(step));
+            assert_eq!(TrialStep::try_from(<[u32; 4]>::from(step)), Ok(step));
         }
     }
-    assert_eq!(TrialStep::from_numbers([u32::MAX, 0, 0, 0]), None);
-    assert_eq!(TrialStep::from_numbers([1, 0, 8, 0]), None);
+    assert!(TrialStep::try_from([u32::MAX, 0, 0, 0]).is_err());
+    assert!(TrialStep::try_from([1, 0, 24, 0]).is_err());
 }

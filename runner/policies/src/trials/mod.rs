@@ -1,92 +1,100 @@
-//! Trials: timelines that inject the faults which a search has chosen, hold each until the system has
-//! reacted, and record those reactions.
+//! Trials: timelines that inject the faults which a search has chosen, and record the system's reactions.
 //!
-//! Decisions fall on fixed ticks or at traps, so they do not depend on where windows end.
+//! The steps take turns. One with a routine moment waits for that, and the next follows once the system has
+//! recovered. One with a rare moment lies in wait for the rest of the timeline, and so interrupts the
+//! reaction to some other step. Many faults get a sequel.
 
+mod class;
 mod moments;
+mod pace;
+mod sequel;
 mod step;
 mod strike;
+mod targets;
+pub mod weights;
 
-use chaosrun_faults::{FaultExecutor, is_crash, log_uniform_over};
+use chaosrun_faults::{FaultExecutor, WARM_UP_NS, log_uniform_over};
 use chaosrun_language::plan::Plan;
-use chaosrun_language::scenario::vocab::Family;
 use chaosrun_vmm::trace::CallTrap;
+use serde::{Deserialize, Serialize};
 
 use crate::{CallWatch, FaultPolicy, GuestOutput, PolicyContext, PolicyEvent, Timers, Traps};
+pub use class::TrialFault;
 use moments::MomentRecorder;
-pub use moments::{MAX_MOMENTS, Moment, MomentCause, MomentKind, MomentNovelty};
-pub use step::{CallPoint, TrialAim, TrialFault, TrialStep};
-use strike::{Ending, HeldFault, strike};
+pub use moments::{MAX_MOMENTS, Moment, MomentKind, SeenMoment};
+use pace::{Pace, Readiness};
+use sequel::PendingSequel;
+pub use step::{TrialAim, TrialStep};
+use strike::HeldFault;
+pub use targets::replicas_of;
 
 const STREAM: &str = "trial";
 const MS: u64 = 1_000_000;
 const TICK_NS: u64 = 20 * MS;
-/// A routine call waits this long on one replica, and as long again on all, before the next step's turn.
-const AIM_PATIENCE_NS: u64 = 160 * MS;
-/// A single fault lasts until the servers have shown nothing new for a time in this range. It must exceed
-/// their timeouts.
-const SINGLE_CALM_NS: (u64, u64) = (1_000 * MS, 2_500 * MS);
-/// The same for a fault at a call, whose reaction need not be complete.
-const AIMED_CALM_NS: (u64, u64) = (50 * MS, 1_500 * MS);
-/// Periodic work shows something new now and then, which prolongs a wait by no more than this.
-const MAX_NEWS_NS: u64 = 1_500 * MS;
-const WAIT_NS: u64 = 6_000 * MS;
-/// One in this many crashes at a call cuts off a peer too, which then cannot repair the node first.
-const COMPANION_ODDS: u64 = 3;
-/// The longest wait for restarts and a write. Another fault could revive a stuck system, so none follows.
-const RECOVERY_PATIENCE_NS: u64 = 5_000 * MS;
-/// The range of the time for which an earlier fault overlaps the next.
-const OVERLAP_NS: (u64, u64) = (TICK_NS, 1_500 * MS);
+/// A routine call waits this long on one replica, and twice as long on all, before the next step's turn.
+const AIM_PATIENCE_NS: u64 = 200 * MS;
+/// The work that a line announces takes a while, so half of the faults at lines come this much later.
+const LINE_DELAY_NS: (u64, u64) = (MS, 256 * MS);
+/// The calls that a trap may let pass, at a routine site and at a rare one. One site often serves several
+/// messages or records in a row.
+const SKIPS: [&[u64]; 2] = [&[0, 0, 0, 1, 2, 3], &[0, 0, 0, 1]];
+/// No further step strikes while this many nodes are out.
+const MAX_OUTAGES: usize = 2;
+/// The most faults of a trial. Sequels can follow each other without end.
+pub const MAX_STRIKES: usize = 1_024;
+
+/// A fault that a trial has injected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InjectedStep {
+    /// Its class.
+    pub fault: TrialFault,
+    /// The index of its step, or `None` for a sequel.
+    pub step: Option<usize>,
+}
 
 /// What a search learns from a trial.
-#[derive(Debug, Clone, Copy)]
-pub struct TrialRecord<'a> {
-    /// The moments so far.
-    pub moments: &'a [Moment],
-    /// A bit for each step whose fault has started as planned.
-    pub struck: u32,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialRecord {
+    /// The moments that came.
+    pub moments: Vec<SeenMoment>,
+    /// The faults, in order.
+    pub injected: Vec<InjectedStep>,
+    /// The number of [intervals](SeenMoment::intervals) with some time without faults.
+    pub calm_intervals: u32,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum TrialPhase {
-    #[default]
-    Off,
-    /// Only records.
-    Observing,
-    /// The next step is due.
-    Starting,
-    /// The step with this index has waited for its call since this time.
-    Aiming(usize, u64),
-    /// Waits for the reaction to a fault, and for the recovery.
-    Watching,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TrialTimer {
+    Tick,
+    /// The step with this index hits the node that has printed its line.
+    Line {
+        index: usize,
+        node: usize,
+    },
+    Sequel,
 }
 
+/// The policy of trials.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TrialPolicy {
-    phase: TrialPhase,
+pub struct TrialPolicy {
+    is_on: bool,
     steps: Vec<TrialStep>,
     /// The index of the step whose turn is next.
     next: usize,
-    struck: u32,
-    timers: Timers<()>,
-    /// The step for which each trap waits.
+    /// The step that waits for a routine moment, and since when.
+    aiming: Option<(usize, u64)>,
+    timers: Timers<TrialTimer>,
+    /// The step for which each trap waits, and the steps that wait for lines.
     traps: Traps<usize>,
+    lines: Vec<usize>,
+    /// The steps whose traps are disarmed while too many nodes are out.
+    suspended: Vec<usize>,
+    pace: Pace,
+    sequel: Option<PendingSequel>,
+    /// The node whose disks have been replaced. The budget allows no second one.
+    replaced: Option<usize>,
     recorder: MomentRecorder,
-    held: Vec<HeldFault>,
-    last: Option<MomentCause>,
-    /// A fault that follows at the next tick, and its node.
-    companion: Option<(TrialFault, usize)>,
-    /// When a fault last began or ended.
-    struck_ns: u64,
-    /// The same, or when a server was last seen away.
-    changed_ns: u64,
-    /// When the first write after that succeeded.
-    served_ns: Option<u64>,
-    /// When a server last did something new.
-    news_ns: u64,
-    /// The time without news after which the faults end, and after which the recovery is over.
-    calm_ns: u64,
-    recovery_calm_ns: u64,
+    injected: Vec<InjectedStep>,
 }
 
 impl FaultPolicy for TrialPolicy {
@@ -96,312 +104,278 @@ impl FaultPolicy for TrialPolicy {
             | PolicyEvent::Fork {
                 new_faults: true, ..
             } => self.begin(cx),
-            PolicyEvent::Timer(id) if self.timers.take(id, cx.executor).is_some() => self.tick(cx),
+            PolicyEvent::Timer(id) => match self.timers.take(id, cx.executor) {
+                Some(TrialTimer::Tick) => self.tick(cx),
+                Some(TrialTimer::Line { index, node }) => self.strike_step(index, node, cx),
+                Some(TrialTimer::Sequel) => self.strike_sequel(cx),
+                None => {}
+            },
             PolicyEvent::Trap { id, call, .. } => {
                 if let Some(index) = self.traps.take(id) {
                     self.traps.disarm(|other| *other == index, cx.executor);
                     self.strike_step(index, call.node, cx);
                 }
             }
-            PolicyEvent::Guest { node, output } => self.follow(node, output, cx),
+            PolicyEvent::Guest { node, output } if self.is_on => self.follow(node, output, cx),
             PolicyEvent::Quiet => self.stop(cx),
             _ => {}
         }
     }
 
     fn watches(&self, _: &Plan, _: &FaultExecutor<'_>) -> CallWatch {
-        match self.phase {
-            TrialPhase::Off => CallWatch::Nothing,
-            _ => CallWatch::Common,
+        match self.is_on {
+            true => CallWatch::Common,
+            false => CallWatch::Nothing,
         }
     }
 
-    fn trial_record(&self) -> Option<TrialRecord<'_>> {
-        Some(TrialRecord {
-            moments: &self.recorder.moments,
-            struck: self.struck,
-        })
+    fn trial(&self) -> Option<&Self> {
+        Some(self).filter(|it| !it.steps.is_empty())
     }
 }
 
-/// The servers that run the same programs as `node`, and itself.
-pub fn replicas_of(plan: &Plan, node: usize) -> impl Iterator<Item = usize> {
-    let guests = |node: usize| plan.nodes[node].workloads.iter().map(|it| &it.guest);
-    (0..plan.nodes.len()).filter(move |it| plan.is_server(*it) && guests(*it).eq(guests(node)))
+/// Shortens the class of a rare activity to the ID of a moment.
+const fn template_id(class: u64) -> u32 {
+    (class >> 32) as u32
+}
+
+impl PolicyContext<'_, '_> {
+    pub(crate) fn is_trial(&self) -> bool {
+        !self.schedule.random.tape.hints.trial.is_empty()
+    }
 }
 
 impl TrialPolicy {
-    fn stop(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        self.timers.cancel(|()| true, cx.executor);
-        self.traps.disarm(|_| true, cx.executor);
-        (self.phase, self.companion) = (TrialPhase::Off, None);
+    /// The number of faults so far.
+    pub const fn fault_count(&self) -> usize {
+        self.injected.len()
     }
 
-    /// Takes up the tape's steps. The faults of an earlier trial stay in effect.
+    /// What has happened since the last fork.
+    pub fn record(&self) -> TrialRecord {
+        TrialRecord {
+            moments: self.recorder.moments(),
+            injected: self.injected.clone(),
+            calm_intervals: self.recorder.calm.count,
+        }
+    }
+
+    fn stop(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        self.timers.cancel(|_| true, cx.executor);
+        self.traps.disarm(|_| true, cx.executor);
+        self.is_on = false;
+    }
+
+    /// Takes up the tape's steps.
     fn begin(&mut self, cx: &mut PolicyContext<'_, '_>) {
         self.stop(cx);
-        self.recorder.moments.clear();
-        let Some(trial) = cx.schedule.random.tape.hints.trial else {
-            return;
+        let (plan, numbers) = (cx.plan, &cx.schedule.random.tape.hints.trial);
+        let steps = numbers.iter().flat_map(|it| TrialStep::try_from(*it));
+        *self = Self {
+            steps: steps.filter(|it| it.node < plan.nodes.len()).collect(),
+            ..Self::default()
         };
-        let steps = trial.into_iter().filter_map(TrialStep::from_numbers);
-        let is_step =
-            |it: &TrialStep| it.fault != TrialFault::Observe && it.node < cx.plan.nodes.len();
-        (self.steps, self.next, self.struck) = (steps.filter(is_step).collect(), 0, 0);
-        self.phase = TrialPhase::Starting;
-        match self.steps.first().map(|step| step.aim) {
-            None => return self.phase = TrialPhase::Observing,
-            Some(TrialAim::Exact(_)) => self.take_turn(cx),
-            Some(_) => {}
+        if self.steps.is_empty() {
+            return;
         }
-        let delay_ns = cx.stream(STREAM).range(1, TICK_NS);
-        self.timers.set(cx.now + delay_ns, (), cx.executor);
+        self.is_on = true;
+        let first_replica = |node| {
+            replicas_of(plan, node)
+                .next()
+                .filter(|_| plan.is_server(node))
+        };
+        self.recorder.first_replicas = (0..plan.nodes.len()).map(first_replica).collect();
+        self.pace = Pace::new(cx.now);
+        self.timers
+            .set(cx.now + WARM_UP_NS + TICK_NS, TrialTimer::Tick, cx.executor);
+        cx.schedule_role_tick(cx.now);
     }
 
-    fn follow(&mut self, node: usize, output: GuestOutput<'_>, cx: &PolicyContext<'_, '_>) {
-        if self.phase == TrialPhase::Off || !cx.plan.is_server(node) {
+    fn follow(&mut self, node: usize, output: GuestOutput<'_>, cx: &mut PolicyContext<'_, '_>) {
+        match output {
+            GuestOutput::Call(call) => self.recorder.on_call(call, cx),
+            GuestOutput::Activity {
+                rare_class: Some(class),
+                ..
+            } => {
+                self.on_line(node, template_id(class), cx);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_line(&mut self, node: usize, template: u32, cx: &mut PolicyContext<'_, '_>) {
+        // A booting kernel prints too.
+        if !cx.executor.nodes().accepts_requests(node) {
             return;
         }
-        let is_news = match output {
-            GuestOutput::Call(call) => {
-                let is_active = !self.held.is_empty();
-                let cause = self.last.map(|last| MomentCause { is_active, ..last });
-                self.recorder.on_call(call, cause, cx.plan)
-            }
-            GuestOutput::Activity {
-                rare_class: Some(template),
-                ..
-            } => self.recorder.on_line(node, template),
-            _ => false,
+        self.recorder.record(node, MomentKind::Line, template, cx);
+        if self.pace.outages(cx) >= MAX_OUTAGES {
+            return;
+        }
+        let first_replica = self.recorder.first_replicas[node];
+        let is_awaited = |index: &mut usize| {
+            let step = self.steps[*index];
+            step.aim == TrialAim::Line(template) && first_replica == Some(step.node)
         };
-        if is_news {
-            self.news_ns = cx.now;
+        if let Some(index) = self.lines.extract_if(.., is_awaited).next() {
+            let stream = cx.stream(STREAM);
+            let delay_ns =
+                stream.below(2) * log_uniform_over(stream, LINE_DELAY_NS.0, LINE_DELAY_NS.1);
+            self.timers.set(
+                cx.now + delay_ns,
+                TrialTimer::Line { index, node },
+                cx.executor,
+            );
         }
     }
 
     fn tick(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        self.timers.set(cx.now + TICK_NS, (), cx.executor);
-        self.held
-            .retain(|it| cx.executor.active().contains_key(&it.id));
-        if let Some((fault, node)) = self.companion.take() {
-            self.strike(fault, node, cx);
-        }
-        match self.phase {
-            TrialPhase::Off | TrialPhase::Observing => {}
-            TrialPhase::Starting => self.take_turn(cx),
-            TrialPhase::Aiming(index, since_ns) => match cx.now - since_ns {
-                AIM_PATIENCE_NS => self.arm(index, None, cx),
-                waited_ns if waited_ns < 2 * AIM_PATIENCE_NS => {}
+        self.timers
+            .set(cx.now + TICK_NS, TrialTimer::Tick, cx.executor);
+        let readiness = self.pace.advance(self.sequel.is_some(), cx);
+        self.time_sequel(cx);
+        self.follow_outages(cx);
+        match (self.aiming, readiness) {
+            // Another crash could revive a stuck system, and so hide it from the final checks.
+            (_, Readiness::Stuck) => cx.move_quiet_period(cx.now + 1),
+            (Some((index, since_ns)), _) => match cx.now - since_ns {
+                AIM_PATIENCE_NS => self.arm(index, true, cx),
                 // Its trap stays armed.
-                _ => self.phase = TrialPhase::Watching,
+                waited_ns if waited_ns >= 3 * AIM_PATIENCE_NS => self.aiming = None,
+                _ => {}
             },
-            TrialPhase::Watching => self.watch(cx),
+            _ if self.pace.outages(cx) >= MAX_OUTAGES => {}
+            (None, Readiness::Ready) if self.sequel.is_none() => self.take_turn(cx),
+            // Only a crash would hide a server that is stuck.
+            (None, Readiness::Serving) if self.sequel.is_none() && !self.is_crash_next() => {
+                self.take_turn(cx)
+            }
+            (None, _) => {}
         }
     }
 
-    /// The replicas that a step may hit.
-    fn targets(step: TrialStep, plan: &Plan) -> Vec<usize> {
-        let is_allowed = |node: &usize| {
-            step.fault == TrialFault::Heal || step.fault.generator(plan, *node).is_some()
-        };
-        replicas_of(plan, step.node).filter(is_allowed).collect()
+    /// Keeps the waiting steps for later while too many nodes are out. The system then does nothing that a
+    /// further fault could interrupt.
+    fn follow_outages(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        self.recorder.set_calm(cx.now, self.pace.is_calm());
+        if self.pace.outages(cx) < MAX_OUTAGES {
+            for index in std::mem::take(&mut self.suspended) {
+                self.arm(index, true, cx);
+            }
+        } else {
+            self.suspended
+                .extend(self.traps.disarm(|_| true, cx.executor));
+            self.suspended.sort_unstable();
+            self.suspended.dedup();
+            self.aiming = None;
+        }
     }
 
-    /// Arms the trap of a step on one node, or on all of its targets.
-    fn arm(&mut self, index: usize, node: Option<usize>, cx: &mut PolicyContext<'_, '_>) {
+    fn is_crash_next(&self) -> bool {
+        let mut steps = self.steps[self.next..].iter();
+        steps
+            .find(|it| !it.is_rare)
+            .is_some_and(|it| it.fault.is_crash())
+    }
+
+    /// Arms the trap of a step on all of its targets, or on one. Among all, the first to make a call tends
+    /// to be the leader.
+    fn arm(&mut self, index: usize, is_for_all: bool, cx: &mut PolicyContext<'_, '_>) {
         let step = self.steps[index];
-        if let TrialAim::Exact(point) | TrialAim::Routine(point) | TrialAim::Rare(point) = step.aim
-        {
-            let mut trap = CallTrap::default();
-            (trap.site, trap.phase) = (Some(point.0), point.1);
-            let nodes = node.map_or_else(|| Self::targets(step, cx.plan), |node| vec![node]);
-            self.traps.arm(&nodes, trap, index, cx.executor);
+        let TrialAim::Call(site, phase) = step.aim else {
+            return;
+        };
+        let mut nodes = step.targets(cx.plan);
+        if !is_for_all {
+            nodes = Vec::from_iter(cx.draw_node(&nodes));
         }
+        let mut trap = CallTrap::default();
+        (trap.site, trap.phase) = (Some(site), phase);
+        let skips = SKIPS[usize::from(step.is_rare)];
+        trap.skip = skips[cx.stream(STREAM).below(skips.len() as u64) as usize];
+        self.traps.arm(&nodes, trap, index, cx.executor);
     }
 
-    /// Begins the next step that has a turn, or else the quiet period.
+    /// Begins the next steps up to one that is not rare, or else the quiet period.
     fn take_turn(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        let is_rare = |index: &usize| matches!(self.steps[*index].aim, TrialAim::Rare(_));
-        let Some(index) = (self.next..self.steps.len()).find(|index| !is_rare(index)) else {
-            return cx.move_quiet_period(cx.now + 1);
-        };
-        if self.next == 0 {
-            for rare in Vec::from_iter((0..self.steps.len()).filter(is_rare)) {
-                self.arm(rare, None, cx);
+        while let Some(&step) = self.steps.get(self.next) {
+            let index = self.next;
+            self.next += 1;
+            match step.aim {
+                TrialAim::Call(..) => self.arm(index, step.is_rare, cx),
+                TrialAim::Line(_) => self.lines.push(index),
+                TrialAim::Leader | TrialAim::Follower => {
+                    if let Some(node) = cx.draw_in_role(step) {
+                        self.strike_step(index, node, cx);
+                    }
+                    return;
+                }
+            }
+            if !step.is_rare {
+                return self.aiming = Some((index, cx.now));
             }
         }
-        let step = self.steps[index];
-        (self.next, self.phase) = (index + 1, TrialPhase::Aiming(index, cx.now));
-        let mut nodes = Self::targets(step, cx.plan);
-        let leader = self.leader_among(&nodes, cx).unwrap_or(step.node);
-        nodes.retain(|node| *node != leader || step.aim != TrialAim::Follower);
-        let drawn = cx.stream(STREAM).below(nodes.len() as u64);
-        let drawn = nodes.get(drawn as usize).copied().unwrap_or(leader);
-        match step.aim {
-            TrialAim::Leader => self.strike_step(index, leader, cx),
-            TrialAim::Follower => self.strike_step(index, drawn, cx),
-            TrialAim::Exact(_) => self.arm(index, Some(step.node), cx),
-            TrialAim::Routine(_) | TrialAim::Rare(_) => self.arm(index, Some(drawn), cx),
+        if self.pace.finish() {
+            cx.move_quiet_period(cx.now + 1);
         }
-    }
-
-    fn leader_among(&self, nodes: &[usize], cx: &PolicyContext<'_, '_>) -> Option<usize> {
-        let mut holders = cx.schedule.roles.holders().into_iter();
-        let holder = holders.find(|node| nodes.contains(node));
-        holder.or_else(|| self.recorder.busiest(nodes.iter().copied()))
-    }
-
-    /// The leader among the other replicas of a node, or among the other servers if it has no replicas.
-    fn main_peer(&self, node: usize, cx: &PolicyContext<'_, '_>) -> Option<usize> {
-        let mut peers = Vec::from_iter(replicas_of(cx.plan, node));
-        if peers.len() == 1 {
-            peers.extend((0..cx.plan.nodes.len()).filter(|it| cx.plan.is_server(*it)));
-        }
-        peers.retain(|peer| *peer != node);
-        self.leader_among(&peers, cx)
     }
 
     fn strike_step(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
-        let TrialStep { fault, aim, .. } = self.steps[index];
-        self.phase = TrialPhase::Watching;
-        let is_single = matches!(aim, TrialAim::Leader | TrialAim::Follower);
-        let (is_alone, peer) = (self.held.is_empty(), self.main_peer(node, cx));
-        let has_struck = self.strike(fault, node, cx)
-            || fault == TrialFault::Wait
-            || fault == TrialFault::Heal && !is_alone;
-        self.struck |= u32::from(has_struck) << index;
-        let stream = cx.stream(STREAM);
-        if is_single {
-            self.calm_ns = log_uniform_over(stream, SINGLE_CALM_NS.0, SINGLE_CALM_NS.1);
-            self.recovery_calm_ns = self.calm_ns / 2;
-        }
-        let is_drawn = stream.below(COMPANION_ODDS) == 0 && is_alone;
-        self.companion = match fault {
-            TrialFault::Wait => {
-                self.recovery_calm_ns = WAIT_NS;
-                None
-            }
-            _ if !has_struck => None,
-            TrialFault::LateMessage => {
-                let faults = [TrialFault::Isolate, TrialFault::PAUSE, TrialFault::KILL];
-                Some((faults[stream.below(3) as usize], node))
-            }
-            TrialFault::Kind(kind) if is_crash(kind) && is_drawn && !is_single => {
-                peer.map(|peer| (TrialFault::Isolate, peer))
-            }
-            TrialFault::Kind(kind) if kind.family() == Family::Clock && is_drawn => {
-                Some((TrialFault::Isolate, node))
-            }
-            _ => None,
-        };
+        self.aiming.take_if(|(aimed, _)| *aimed == index);
+        self.strike(self.steps[index].fault, node, Some(index), cx);
     }
 
-    /// Starts a fault, and decides what becomes of the earlier ones. Returns whether it has started.
-    fn strike(&mut self, fault: TrialFault, node: usize, cx: &mut PolicyContext<'_, '_>) -> bool {
-        let is_earlier = |it: &HeldFault| it.ending != Ending::Last;
-        let was_leader =
-            self.leader_among(&Vec::from_iter(replicas_of(cx.plan, node)), cx) == Some(node);
-        let mut started = strike(fault, node, cx);
-        // That is the way to heal, and to make room in the budget.
-        if started.is_none() && self.end_held(is_earlier, cx) {
-            started = strike(fault, node, cx);
-        }
-        let has_started = started.is_some();
-        if let Some(started) = started {
-            let stream = cx.stream(STREAM);
-            // Two outages at once mostly stop the system, which shows nothing.
-            let overlap_ns = match stream.below(if started.is_empty() { 3 } else { 2 }) {
-                0 => Some(0),
-                1 => Some(log_uniform_over(stream, OVERLAP_NS.0, OVERLAP_NS.1)),
-                _ => None,
-            };
-            for held in self.held.iter_mut().filter(|it| is_earlier(it)) {
-                held.ending = overlap_ns.map_or(Ending::Served, |ns| Ending::At(cx.now + ns));
-            }
-            self.held.extend(started);
-            self.last = Some(MomentCause {
-                fault,
-                node,
-                was_leader,
-                is_active: true,
-            });
-        }
-        self.calm_ns = log_uniform_over(cx.stream(STREAM), AIMED_CALM_NS.0, AIMED_CALM_NS.1);
-        self.recovery_calm_ns = self.calm_ns / 4;
-        self.note_change(cx.now);
-        has_started
-    }
-
-    fn note_change(&mut self, now: u64) {
-        (self.struck_ns, self.changed_ns, self.served_ns) = (now, now, None);
-        self.recorder.age_sends();
-    }
-
-    /// Ends the faults that are `due`, and returns whether there were any.
-    fn end_held(
+    /// Starts the fault of a step or a sequel, and draws what follows it.
+    fn strike(
         &mut self,
-        due: impl Fn(&HeldFault) -> bool,
+        fault: TrialFault,
+        node: usize,
+        step: Option<usize>,
         cx: &mut PolicyContext<'_, '_>,
-    ) -> bool {
-        let ended = Vec::from_iter(self.held.extract_if(.., |it| due(it)));
-        for held in &ended {
-            cx.end_fault(held.id);
-            self.note_change(cx.now);
-        }
-        !ended.is_empty()
-    }
-
-    /// Ends the faults once the system has reacted, and the trial once it has recovered.
-    fn watch(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        let (now, nodes) = (cx.now, cx.executor.nodes());
-        let is_restarting = |node: usize| {
-            cx.plan.is_server(node)
-                && !nodes.is_serving(node)
-                && !nodes.has_exited(node)
-                && !nodes.is_paused(node)
+    ) {
+        let node = match fault {
+            _ if self.injected.len() >= MAX_STRIKES => None,
+            TrialFault::IsolatePeer | TrialFault::KillPeer => cx.draw_peer(fault, node),
+            TrialFault::NODE_KILL if cx.plan.faults.budget.disks == Some(1) => {
+                self.replaced.or(Some(node))
+            }
+            _ => Some(node),
         };
-        let may_restart = now - self.struck_ns < 2 * RECOVERY_PATIENCE_NS;
-        if now < cx.executor.held_until()
-            || may_restart && (0..cx.plan.nodes.len()).any(is_restarting)
-        {
-            (self.changed_ns, self.served_ns) = (now, None);
+        let Some(node) = node.filter(|node| !self.pace.holds(fault, *node)) else {
+            return;
+        };
+        if fault == TrialFault::Heal {
+            if self.pace.end_all(cx) {
+                self.injected.push(InjectedStep { fault, step });
+            }
+            return;
         }
-        let writes = &cx.executor.acknowledgements;
-        if writes.has_one_since(self.changed_ns) {
-            self.served_ns.get_or_insert(now);
+        if fault.is_crash() && !fault.is_process_kill() {
+            // A slow boot cannot be replayed from the cache.
+            let slows = |it| matches!(it, TrialFault::Overload(_) | TrialFault::THROTTLE);
+            self.pace.end(|it| slows(it.fault), cx);
         }
-        let calm_since = self
-            .served_ns
-            .map(|ns| self.news_ns.clamp(ns, ns + MAX_NEWS_NS));
-        let count = writes.count();
-        let is_calm_for = |ns| calm_since.is_some_and(|since_ns| now >= since_ns + ns);
-        let (is_calm, has_recovered) = (
-            is_calm_for(self.calm_ns),
-            is_calm_for(self.recovery_calm_ns),
+        let mut started = match fault {
+            TrialFault::Wait => Some(HeldFault::wait(node, cx)),
+            _ => strike::strike(fault, node, cx),
+        };
+        // That makes room in the budget.
+        if started.is_none() && cx.plan.faults.budget.nodes.is_some() && self.pace.end_all(cx) {
+            started = strike::strike(fault, node, cx);
+        }
+        let Some(strike) = started else { return };
+        self.injected.push(InjectedStep { fault, step });
+        self.recorder.cause = Some(fault).filter(|it| *it != TrialFault::Wait);
+        self.replaced = self
+            .replaced
+            .or((fault == TrialFault::NODE_KILL).then_some(node));
+        let is_alone = step.map_or_else(
+            || cx.stream(STREAM).below(2) == 0,
+            |it| self.steps[it].is_alone,
         );
-        let waited_ns = now - self.changed_ns;
-        let is_stalled = |ns| waited_ns >= ns && !writes.has_one_since(now.saturating_sub(ns));
-        let is_due = |held: &HeldFault| match held.ending {
-            Ending::Served => is_calm,
-            Ending::At(at_ns) => is_calm || now >= at_ns,
-            Ending::Writes(total) => count >= total,
-            Ending::Last => false,
-        };
-        let is_over = |held: &&HeldFault| is_due(held) || is_stalled(held.patience_ns);
-        let due = Vec::from_iter(self.held.iter().filter(is_over).map(|held| held.id));
-        let is_stuck = is_stalled(RECOVERY_PATIENCE_NS);
-        if self.end_held(|held| due.contains(&held.id), cx) {
-            return;
-        }
-        if self.held.iter().any(|held| held.ending != Ending::Last) || !has_recovered && !is_stuck {
-            return;
-        }
-        if self.end_held(|_| true, cx) {
-            return;
-        }
-        match is_stuck {
-            true => cx.move_quiet_period(now + 1),
-            false => self.take_turn(cx),
-        }
+        self.draw_sequel(&strike, is_alone, cx);
+        self.pace.add(strike);
+        self.follow_outages(cx);
     }
 }

@@ -1,202 +1,164 @@
-//! The moments of a reaction: the calls that a server had not made earlier in the timeline.
+//! Moments: the calls and log lines of servers at which a later trial can interrupt them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use chaosrun_faults::mounted_disk;
 use chaosrun_language::plan::Plan;
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
-use super::TrialFault;
+use super::{MS, TrialFault};
+use crate::PolicyContext;
 
 /// Guests can have any number of sites and log lines.
-const MAX_KNOWN: usize = 8_192;
-/// The most moments of one trial. At most half of them may be at sites that the node has used before.
-pub const MAX_MOMENTS: usize = 256;
-/// A new log line makes a moment of this many calls after it.
-const CALLS_AFTER_LINE: u8 = 3;
+pub const MAX_MOMENTS: usize = 1_024;
+const INTERVAL_NS: u64 = 250 * MS;
+const DNS_PORT: u16 = 53;
 
-/// What a server is doing at a moment. A crash between two such points leaves no other state.
+/// What a server is doing at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MomentKind {
-    /// It is about to send to another server.
-    Sending,
-    /// It has done so.
-    Sent,
-    /// It has answered a client.
-    Replied,
-    /// It is about to write to a file on a disk.
-    Writing,
-    /// It is about to sync one.
-    Syncing,
-    /// It is about to rename, delete or truncate one.
-    Replacing,
+    /// It sends to another server.
+    Send,
+    /// It answers a client.
+    Reply,
+    /// It has received from a server or a client.
+    Receive,
+    /// It writes to a file on a disk.
+    Write,
+    /// It syncs one.
+    Sync,
+    /// Its disk flushes for that.
+    Flush,
+    /// It renames, deletes or truncates one.
+    Replace,
+    /// It has printed a line, or published an event or a value.
+    Line,
 }
 
 impl MomentKind {
-    /// The point in the call.
-    pub const fn phase(self) -> CallPhase {
-        match self {
-            Self::Sent | Self::Replied => CallPhase::After,
-            Self::Sending | Self::Writing | Self::Syncing | Self::Replacing => CallPhase::Before,
-        }
-    }
-
     fn of(event: &CallEvent, plan: &Plan) -> Option<Self> {
-        let is_on_disk = || mounted_disk(plan, event).is_some();
-        match (event.call.kind, event.phase) {
-            (CallKind::Send, CallPhase::After) if is_with_client(event, plan) => {
-                Some(Self::Replied)
-            }
-            (CallKind::Send, _) if is_with_client(event, plan) => None,
-            (CallKind::Send, CallPhase::Before) => Some(Self::Sending),
-            (CallKind::Send, CallPhase::After) => Some(Self::Sent),
-            (kind, CallPhase::Before) if kind.is_sync() => is_on_disk().then_some(Self::Syncing),
-            (CallKind::Write, CallPhase::Before) => is_on_disk().then_some(Self::Writing),
-            (CallKind::Rename | CallKind::Unlink | CallKind::Truncate, CallPhase::Before) => {
-                is_on_disk().then_some(Self::Replacing)
-            }
+        let call = &event.call;
+        let on_disk = |kind| mounted_disk(plan, event).map(|_| kind);
+        match (call.kind, event.phase) {
+            _ if call.port == Some(DNS_PORT) => None,
+            (_, CallPhase::Flush(1)) => Some(Self::Flush),
+            (_, CallPhase::Flush(_)) => None,
+            (CallKind::Send, _) => call.port.map(|port| {
+                let mut servers = plan.workloads().flat_map(|workload| &workload.servers);
+                match !call.is_on_client_socket() && servers.any(|server| server.port == port) {
+                    true => Self::Reply,
+                    false => Self::Send,
+                }
+            }),
+            (CallKind::Receive, _) => call.port.map(|_| Self::Receive),
+            (CallKind::Write, _) => on_disk(Self::Write),
+            (CallKind::Rename | CallKind::Unlink | CallKind::Truncate, _) => on_disk(Self::Replace),
+            (kind, _) if kind.is_sync() => on_disk(Self::Sync),
             _ => None,
         }
     }
 }
 
-fn is_with_client(event: &CallEvent, plan: &Plan) -> bool {
-    let mut servers = plan.workloads().flat_map(|workload| &workload.servers);
-    !event.call.is_on_client_socket() && servers.any(|server| Some(server.port) == event.call.port)
-}
-
-/// What has led to a moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MomentCause {
-    /// The last fault.
-    pub fault: TrialFault,
-    /// The node that it has hit.
-    pub node: usize,
-    /// Whether that was the leader of its replicas.
-    pub was_leader: bool,
-    /// Whether a fault that can be healed is active.
-    pub is_active: bool,
-}
-
-/// What sets a moment apart from the earlier calls of its node.
+/// One step of a server's work. It is the same in all timelines, and on all replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum MomentNovelty {
-    /// The site is new.
-    Site,
-    /// It follows a new log line with this template.
-    Line(u64),
-    /// It has never followed a call at this other site. That tells the steps of a silent server apart.
-    Order(u32),
-}
-
-/// One step of a reaction, at which a later trial can interrupt it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
-    /// The time since power-on.
-    pub at_ns: u64,
-    /// The node that acts.
+    /// The first of the replicas.
     pub node: usize,
-    /// The ID of its call's site.
-    pub site: u32,
     /// What it does.
     pub kind: MomentKind,
-    /// What is new about that.
-    pub novelty: MomentNovelty,
-    /// `None` before the timeline's first fault.
-    pub cause: Option<MomentCause>,
+    /// The site of its call, or the template of its line.
+    pub id: u32,
 }
 
+/// How a moment has come up in a trial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenMoment {
+    /// The moment.
+    pub moment: Moment,
+    /// The last fault before it first came.
+    pub cause: Option<TrialFault>,
+    /// Whether its server was starting then.
+    pub is_in_start: bool,
+    /// The quarters of a second in which it came. A loop is only one chance to interrupt it.
+    pub intervals: u32,
+    /// The same for the times without faults.
+    pub calm_intervals: u32,
+}
+
+/// The number of intervals in which something has happened.
 #[derive(Debug, Clone, Copy, Default)]
-struct NodeTrace {
-    last_site: u32,
-    /// A new log line, and how many more calls are its moments.
-    line: Option<(u64, u8)>,
-    /// Its sends to other servers since the last fault has begun or ended.
-    sends: u64,
+pub(super) struct IntervalCount {
+    pub count: u32,
+    last: Option<u64>,
 }
 
-/// Learns what is usual in a timeline, and lists the rest.
+impl IntervalCount {
+    fn add(&mut self, now: u64) {
+        let interval = now / INTERVAL_NS;
+        self.count += u32::from(self.last.replace(interval) != Some(interval));
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct MomentRecorder {
-    /// Snapshots share these sets until one of them learns something.
-    known_calls: Arc<BTreeSet<(usize, u32, MomentKind, MomentNovelty)>>,
-    known_lines: Arc<BTreeSet<(usize, u64)>>,
-    nodes: BTreeMap<usize, NodeTrace>,
-    /// The moments of the current trial.
-    pub moments: Vec<Moment>,
-}
-
-fn learn<T: Ord + Clone>(known: &mut Arc<BTreeSet<T>>, item: T) -> bool {
-    known.len() < MAX_KNOWN && !known.contains(&item) && Arc::make_mut(known).insert(item)
+    /// The first replica of each server.
+    pub first_replicas: Vec<Option<usize>>,
+    pub cause: Option<TrialFault>,
+    is_calm: bool,
+    /// The intervals with some time without faults.
+    pub calm: IntervalCount,
+    /// Each moment as it first came, with its intervals and the calm ones among them.
+    seen: BTreeMap<Moment, (SeenMoment, [IntervalCount; 2])>,
 }
 
 impl MomentRecorder {
-    /// Returns whether the node has not printed such a line before.
-    pub fn on_line(&mut self, node: usize, template: u64) -> bool {
-        let is_new = learn(&mut self.known_lines, (node, template));
-        if is_new {
-            self.nodes.entry(node).or_default().line = Some((template, CALLS_AFTER_LINE));
+    pub fn on_call(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) {
+        if let Some(kind) = MomentKind::of(event, cx.plan) {
+            self.record(event.node, kind, event.call.site, cx);
         }
-        is_new
     }
 
-    /// Returns whether the node has not used the call's site before.
-    pub fn on_call(&mut self, event: &CallEvent, cause: Option<MomentCause>, plan: &Plan) -> bool {
-        let (node, site) = (event.node, event.call.site);
-        let trace = self.nodes.entry(node).or_default();
-        let previous = trace.last_site;
-        if event.phase == CallPhase::After {
-            trace.last_site = site;
-        }
-        let Some(kind) = MomentKind::of(event, plan) else {
-            return false;
+    pub fn record(&mut self, node: usize, kind: MomentKind, id: u32, cx: &PolicyContext<'_, '_>) {
+        let is_in_start = !cx.executor.nodes().is_serving(node);
+        let Some(&Some(node)) = self.first_replicas.get(node) else {
+            return;
         };
-        trace.sends += u64::from(kind == MomentKind::Sent);
-        let line = trace.line.take();
-        trace.line = line.and_then(|(template, left)| Some((template, left.checked_sub(1)?)));
-        let novelties = [
-            Some(MomentNovelty::Site),
-            trace
-                .line
-                .map(|(template, _)| MomentNovelty::Line(template)),
-            Some(MomentNovelty::Order(previous)),
-        ];
-        let mut novelty = None;
-        for it in novelties.into_iter().flatten() {
-            if learn(&mut self.known_calls, (node, site, kind, it)) {
-                novelty.get_or_insert(it);
-            }
+        let moment = Moment { node, kind, id };
+        if self.seen.len() >= MAX_MOMENTS && !self.seen.contains_key(&moment) {
+            return;
         }
-        let limit = match novelty {
-            Some(MomentNovelty::Order(_)) => MAX_MOMENTS / 2,
-            _ => MAX_MOMENTS,
+        let first = SeenMoment {
+            moment,
+            cause: self.cause,
+            is_in_start,
+            intervals: 0,
+            calm_intervals: 0,
         };
-        if let Some(novelty) = novelty.filter(|_| self.moments.len() < limit) {
-            self.moments.push(Moment {
-                at_ns: event.time.as_nanos(),
-                node,
-                site,
-                kind,
-                novelty,
-                cause,
-            });
+        let (_, [all, calm]) = self
+            .seen
+            .entry(moment)
+            .or_insert((first, Default::default()));
+        all.add(cx.now);
+        if self.is_calm {
+            calm.add(cx.now);
         }
-        novelty == Some(MomentNovelty::Site)
     }
 
-    /// The one of these nodes that has lately sent most to other servers.
-    pub fn busiest(&self, nodes: impl Iterator<Item = usize>) -> Option<usize> {
-        nodes.max_by_key(|node| self.nodes.get(node).map_or(0, |trace| trace.sends))
+    pub fn set_calm(&mut self, now: u64, is_calm: bool) {
+        self.is_calm = is_calm;
+        if is_calm {
+            self.calm.add(now);
+        }
     }
 
-    /// Lets recent sends count more than earlier ones.
-    pub fn age_sends(&mut self) {
-        for trace in self.nodes.values_mut() {
-            trace.sends /= 4;
-        }
+    pub fn moments(&self) -> Vec<SeenMoment> {
+        let seen = self.seen.values().map(|(first, [all, calm])| SeenMoment {
+            intervals: all.count,
+            calm_intervals: calm.count,
+            ..*first
+        });
+        seen.collect()
     }
 }

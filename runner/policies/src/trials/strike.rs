@@ -1,138 +1,242 @@
-//! Turns a class of faults into the faults that start, and decides how each ends.
+//! Turns a class of faults into the faults that start, and decides how long they last.
 
 use chaosrun_chance::Chance;
 use chaosrun_faults::{log_uniform_over, one_of};
 use chaosrun_language::plan::fault::{
     ActionUse, ClockAction, ConnectionFilter, CrashState, FaultEffect, FaultGenerator, FaultSpec,
-    NetworkAction, NodeAction, NodePick, OperationAction, PartitionLayout, PartitionShape,
-    ProcessAction, WriteSurge,
+    InjectableError, NetworkAction, NodeAction, NodePick, OperationAction, PartitionLayout,
+    PartitionShape, ProcessAction, WriteSurge,
 };
-use chaosrun_language::scenario::vocab::{ClockKind, DiskKind, FaultKind};
+use chaosrun_language::scenario::vocab::{
+    ClockKind, DiskKind, Family, FaultKind, NetworkKind, NodeKind, ProcessKind,
+};
 
-use super::step::LAG_WRITES;
 use super::{MS, STREAM, TrialFault};
 use crate::PolicyContext;
 use crate::released::SEQUENCE;
 use crate::schedule::hold;
 
 /// The longest fault, if its block leaves that open.
-const OPEN_ENDED_NS: u64 = 12_000 * MS;
-/// The range of a hold: from the time that other threads need to overtake it, to beyond most timeouts.
-const HOLD_NS: (u64, u64) = (100 * MS, 3_000 * MS);
-const LONG_KILL_NS: u64 = 2_500 * MS;
+const OPEN_ENDED_NS: u64 = 10_000 * MS;
+/// The range of a fault that should end before the system's timeouts, or around them.
+const BRIEF_NS: (u64, u64) = (20 * MS, 1_000 * MS);
+/// The range of one that should outlast them.
+const LONG_NS: (u64, u64) = (400 * MS, 3_000 * MS);
+/// A quick restart comes while the peers still rely on the node's earlier state.
+const QUICK_RESTART_NS: (u64, u64) = (MS, 64 * MS);
+/// The range of a wait for the system's own work, unless a fault at one of its moments ends that.
+const WAIT_NS: (u64, u64) = (1_500 * MS, 4_000 * MS);
+/// One in this many outages is brief, and one in as many lets the next steps begin while it lasts.
+const BRIEF_ODDS: u64 = 3;
 
-/// When a fault ends.
+/// What a fault waits for, once its drawn time is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// Once the system has reacted and serves again, or has had all the time that it may take.
-    Served,
-    /// At this time, unless the system serves earlier.
-    At(u64),
-    /// Once this many writes of the run have succeeded.
+    Time,
+    /// The system serves without the node, or has had all the time that it may take.
+    Failover,
+    /// This many writes of the run have succeeded.
     Writes(u64),
-    /// After the other faults.
+    /// The node's programs are back.
+    Restart,
+    /// The system has recovered from the later faults.
     Last,
 }
 
-/// A fault that lasts until the trial ends it.
-#[derive(Debug, Clone, Copy)]
+/// A fault that has started, and what else has started with it.
+#[derive(Debug, Clone)]
 pub(super) struct HeldFault {
-    pub id: u64,
+    pub fault: TrialFault,
+    pub node: usize,
+    /// The parts that the trial may end.
+    pub ids: Vec<u64>,
+    pub began_ns: u64,
+    /// When its drawn time is over.
+    pub until_ns: u64,
     pub ending: Ending,
     /// How long the system may take to serve during it.
     pub patience_ns: u64,
+    /// Whether the next steps may begin while it lasts.
+    pub is_background: bool,
 }
 
-/// Starts a fault of a class at a node. Returns those of its parts that last, or `None` if it cannot start.
+impl HeldFault {
+    /// A time without a fault.
+    pub fn wait(node: usize, cx: &mut PolicyContext<'_, '_>) -> Self {
+        Self {
+            fault: TrialFault::Wait,
+            node,
+            ids: Vec::new(),
+            began_ns: cx.now,
+            until_ns: cx.now + cx.stream(STREAM).range(WAIT_NS.0, WAIT_NS.1),
+            ending: Ending::Time,
+            patience_ns: 0,
+            is_background: false,
+        }
+    }
+}
+
+/// Starts a fault of a class at a node, if it can start.
 pub(super) fn strike(
     fault: TrialFault,
     node: usize,
     cx: &mut PolicyContext<'_, '_>,
-) -> Option<Vec<HeldFault>> {
+) -> Option<HeldFault> {
     let (generator, kind) = fault.generator(cx.plan, node)?;
-    let first_id = cx.executor.next_fault_id();
-    let outer = cx.schedule.victim.replace(node);
-    let spec = draw(fault, generator, kind, cx);
-    cx.schedule.victim = outer;
-    let spec = spec?;
-    if !cx.try_start_on(node, &spec) {
+    if !can_hit(kind, node, cx) {
         return None;
     }
-    if fault == TrialFault::SlowClock {
-        drift_apart(node, generator, &spec, cx);
-    }
-    let ending = match fault {
-        TrialFault::Lag(level) => {
-            Ending::Writes(cx.executor.acknowledgements.count() + LAG_WRITES[usize::from(level)])
-        }
-        TrialFault::LateMessage => Ending::Last,
-        _ => Ending::Served,
-    };
-    let started = cx.executor.active().range(first_id..);
-    let held = started
-        .filter(|(_, it)| it.source == SEQUENCE && it.event.max_duration_ns.is_some())
-        .map(|(id, _)| HeldFault {
-            id: *id,
-            ending,
-            patience_ns: generator.duration.max_ns,
-        });
-    Some(held.collect())
-}
-
-fn draw(
-    fault: TrialFault,
-    generator: &FaultGenerator,
-    kind: FaultKind,
-    cx: &mut PolicyContext<'_, '_>,
-) -> Option<FaultSpec> {
-    let range = generator.duration;
-    let set = &generator.target.from;
-    let connection = |to: &str| ConnectionFilter {
-        target: one_of(set),
-        to: to.to_owned(),
-        port: None,
-    };
-    let mut spec = cx.draw_fault(generator, kind)?;
     // TCP needs as long again to resume, which must not use up the quiet period.
     let left_ns = cx.executor.quiet_from_ns().saturating_sub(cx.now) / 2;
     let open_ns = OPEN_ENDED_NS.min(left_ns) * u64::from(generator.is_open_ended);
-    let longest_ns = range.max_ns.max(open_ns);
-    spec.duration = spec.duration.and(Some((longest_ns, longest_ns).into()));
-    match fault {
-        TrialFault::HOLD => {
-            let (least_ns, most_ns) = (HOLD_NS.0.min(range.max_ns), HOLD_NS.1.min(range.max_ns));
-            spec = hold(
-                SEQUENCE,
-                log_uniform_over(cx.stream(STREAM), least_ns, most_ns),
-            );
-        }
-        TrialFault::ERROR => {
-            let is_full = kind == FaultKind::Disk(DiskKind::DiskFull);
-            let error = if is_full { "ENOSPC" } else { "EIO" }.to_owned();
-            let target = one_of(set);
-            spec.action = FaultEffect::Operation(OperationAction::CallError { target, error });
-            spec.duration = None;
-        }
-        TrialFault::RESET => {
-            let connection = connection("all");
-            spec.action = FaultEffect::Operation(OperationAction::ConnectionReset { connection });
-        }
-        TrialFault::LateMessage => {
-            let connection = connection(set);
-            spec.action = FaultEffect::Operation(OperationAction::ConnectionHold { connection });
-        }
-        TrialFault::Lag(_) => spec.surge = Some(WriteSurge { writes: None }),
-        _ => {}
-    }
-    let downtime_ns = match fault {
-        TrialFault::LongKill => LONG_KILL_NS,
-        // The peers then still rely on the node's earlier state.
-        _ => MS,
+    let longest_ns = generator.duration.max_ns.max(open_ns);
+    let least_ns = if generator.is_open_ended {
+        MS
+    } else {
+        generator.duration.min_ns
     };
-    let downtime_ns = downtime_ns.max(range.min_ns).min(range.max_ns);
-    shape(&mut spec.action, fault, set, downtime_ns, cx);
+    let (length_ns, ending, is_background) = draw_length(fault, kind, cx);
+    let length_ns = length_ns.max(least_ns).min(longest_ns);
+
+    let outer = cx.schedule.victim.replace(node);
+    let spec = cx.draw_fault(generator, kind);
+    cx.schedule.victim = outer;
+    let mut spec = spec?;
     SEQUENCE.clone_into(&mut spec.name);
-    Some(spec)
+    spec.duration = spec.duration.and(Some((longest_ns, longest_ns).into()));
+    spec.surge = fault.surge_writes().map(|_| WriteSurge { writes: None });
+    match fault {
+        TrialFault::HOLD => spec = hold(SEQUENCE, length_ns),
+        TrialFault::ERROR | TrialFault::RESET | TrialFault::LateMessage => {
+            spec.action = FaultEffect::Operation(operation(fault, generator, cx)?);
+            spec.duration = spec.duration.filter(|_| fault != TrialFault::ERROR);
+        }
+        _ => shape(
+            &mut spec.action,
+            fault,
+            &generator.target.from,
+            length_ns,
+            cx,
+        ),
+    }
+    let first_id = cx.executor.next_fault_id();
+    if !cx.try_start_on(node, &spec) {
+        return None;
+    }
+    let is_cut = kind == FaultKind::Network(NetworkKind::Partition) && ending == Ending::Failover;
+    if is_cut && cx.stream(STREAM).below(2) == 0 {
+        drift_apart(node, generator, &spec, cx);
+    }
+    let started = cx.executor.active().range(first_id..);
+    let own = started.filter(|(_, it)| it.source == SEQUENCE && it.event.max_duration_ns.is_some());
+    Some(HeldFault {
+        fault,
+        node,
+        // A hold cannot be ended.
+        ids: own
+            .map(|(id, _)| *id)
+            .filter(|_| fault != TrialFault::HOLD)
+            .collect(),
+        began_ns: cx.now,
+        until_ns: cx.now + length_ns,
+        ending,
+        patience_ns: generator.duration.max_ns,
+        is_background,
+    })
+}
+
+/// Whether a node is in a state for a kind of fault. Otherwise the fault would choose another node.
+fn can_hit(kind: FaultKind, node: usize, cx: &PolicyContext<'_, '_>) -> bool {
+    let nodes = cx.executor.nodes();
+    cx.is_possible(kind)
+        && match kind {
+            FaultKind::Process(ProcessKind::Join) => true,
+            FaultKind::Network(_) => nodes.is_up(node),
+            FaultKind::Node(NodeKind::Kill | NodeKind::PowerLoss) => {
+                nodes.is_up(node) && !nodes.is_booting(node)
+            }
+            _ => nodes.accepts_requests(node),
+        }
+}
+
+/// Draws a fault's time, what it waits for after that, and whether the next steps may begin meanwhile.
+fn draw_length(
+    fault: TrialFault,
+    kind: FaultKind,
+    cx: &mut PolicyContext<'_, '_>,
+) -> (u64, Ending, bool) {
+    let writes = cx.executor.acknowledgements.count();
+    let stream = cx.stream(STREAM);
+    let (is_brief, is_background) = (stream.below(BRIEF_ODDS) == 0, stream.below(BRIEF_ODDS) == 0);
+    let is_outage = matches!(
+        kind,
+        FaultKind::Network(NetworkKind::Partition)
+            | FaultKind::Node(NodeKind::Pause)
+            | FaultKind::Process(ProcessKind::ProcessPause)
+    );
+    let mut draw = |(least_ns, most_ns)| log_uniform_over(stream, least_ns, most_ns);
+    match fault {
+        _ if let Some(count) = fault.surge_writes() => (0, Ending::Writes(writes + count), false),
+        TrialFault::LongestKill => (u64::MAX, Ending::Restart, true),
+        TrialFault::LongestIsolation => (u64::MAX, Ending::Time, true),
+        TrialFault::LongKill => (draw(LONG_NS), Ending::Restart, is_background),
+        _ if fault.is_crash() => (draw(QUICK_RESTART_NS), Ending::Restart, false),
+        TrialFault::HOLD => (
+            draw(if is_brief { BRIEF_NS } else { LONG_NS }),
+            Ending::Time,
+            false,
+        ),
+        TrialFault::ERROR | TrialFault::RESET => {
+            (draw(QUICK_RESTART_NS).max(4 * MS), Ending::Time, false)
+        }
+        TrialFault::LateMessage => (draw(LONG_NS), Ending::Last, false),
+        TrialFault::Action(_) => (draw(BRIEF_NS), Ending::Time, false),
+        _ if is_outage && is_brief => (draw(BRIEF_NS), Ending::Time, false),
+        _ if is_outage => (draw(LONG_NS), Ending::Failover, is_background),
+        _ if kind.family() == Family::Disk && kind != FaultKind::Disk(DiskKind::DiskSlow) => {
+            (draw(BRIEF_NS), Ending::Time, false)
+        }
+        // The rest stop no node, and matter most together with other faults.
+        _ => (draw(LONG_NS), Ending::Time, true),
+    }
+}
+
+/// The fault of the trapped call, or of its connection.
+fn operation(
+    fault: TrialFault,
+    generator: &FaultGenerator,
+    cx: &mut PolicyContext<'_, '_>,
+) -> Option<OperationAction> {
+    let set = &generator.target.from;
+    let target = one_of(set);
+    if fault == TrialFault::ERROR {
+        let call = cx.executor.trapped_call()?.call.kind.name();
+        let errors = [
+            ("EIO", DiskKind::DiskWriteError),
+            ("ENOSPC", DiskKind::DiskFull),
+        ]
+        .into_iter();
+        let errors = Vec::from_iter(errors.filter(|(name, kind)| {
+            generator.kinds.contains(&FaultKind::Disk(*kind))
+                && InjectableError::from_name(name).is_some_and(|it| it.calls.contains(&call))
+        }));
+        let (error, _) = errors.get(cx.stream(STREAM).below(errors.len() as u64) as usize)?;
+        let error = (*error).to_owned();
+        return Some(OperationAction::CallError { target, error });
+    }
+    let connection = |to: &str| ConnectionFilter {
+        target: target.clone(),
+        to: to.to_owned(),
+        port: None,
+    };
+    Some(match fault {
+        TrialFault::RESET => OperationAction::ConnectionReset {
+            connection: connection("all"),
+        },
+        _ => OperationAction::ConnectionHold {
+            connection: connection(set),
+        },
+    })
 }
 
 /// Sets the parameters of a drawn fault that its class determines.
@@ -171,7 +275,17 @@ fn shape(
             if fault == TrialFault::Blackout {
                 target.pick = NodePick::All;
             }
-            if cx.stream(STREAM).below(4) != 0 {
+            // A flush keeps some of its pages. Elsewhere, losing all unflushed writes shows the most.
+            let pages = cx
+                .executor
+                .trapped_call()
+                .map_or(0, |it| it.unflushed_pages);
+            let stream = cx.stream(STREAM);
+            if pages > 0 {
+                let length = pages.min(32) as u8;
+                let bits = stream.below(1 << length) as u32;
+                *keep = Some(CrashState::Pattern { bits, length });
+            } else if stream.below(4) != 0 {
                 (*torn, *keep) = (Chance::NEVER, Some(CrashState::First(0)));
             }
         }
@@ -190,7 +304,8 @@ fn shape(
     }
 }
 
-/// Gives `slow` the slowest clock and its peers the fastest, so that its leases outlast their timeouts.
+/// Gives `slow` the slowest promised clock and its peers the fastest, so that its leases outlast their
+/// timeouts.
 fn drift_apart(
     slow: usize,
     generator: &FaultGenerator,
@@ -213,7 +328,8 @@ fn drift_apart(
         let is_spared = cx
             .plan
             .is_spared_from(node, FaultKind::Clock(ClockKind::ClockDrift));
-        if cx.executor.nodes().drift(node) == 0
+        if most_ppb > 0
+            && cx.executor.nodes().drift(node) == 0
             && cx.executor.nodes().is_serving(node)
             && !is_spared
         {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use chaosrun_policies::trials::{MAX_MOMENTS, Moment};
+use chaosrun_policies::trials::{MAX_MOMENTS, MAX_STRIKES, TrialRecord};
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
@@ -71,12 +71,12 @@ pub struct BranchResult {
     /// The most threads that a server had at once, if the request asked for call sites. Zero if unknown.
     #[serde(default)]
     pub most_threads: u64,
-    /// The moments of a trial, each with the instructions that the branch executed up to it.
+    /// What the branch's trial has recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<TrialRecord>,
+    /// The instructions before each fault of that trial, and before its quiet period.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub moments: Vec<(Moment, u64)>,
-    /// A bit for each step of a trial whose fault has started as planned.
-    #[serde(default)]
-    pub struck: u32,
+    pub trial_marks: Vec<u64>,
 }
 
 /// The feedback that a search receives from one branch.
@@ -196,8 +196,8 @@ impl BranchResult {
             outside_routes: runner.take_outside_routes(),
             missed_start_crash: false,
             most_threads: std::mem::take(&mut runner.most_threads),
-            moments: std::mem::take(&mut runner.moments),
-            struck: runner.struck(),
+            trial: runner.trial_record(),
+            trial_marks: std::mem::take(&mut runner.trial_marks),
             causes: violated
                 .map(|one| (one.name.clone(), runner.describe_failure(one)))
                 .collect(),
@@ -237,8 +237,9 @@ impl BranchResult {
             "the result has an empty range of draws",
         )?;
         require(
-            self.moments.len() <= MAX_MOMENTS,
-            "the result has too many moments",
+            (self.trial.iter())
+                .all(|it| it.moments.len() <= MAX_MOMENTS && it.injected.len() <= MAX_STRIKES),
+            "the result has too many moments or faults",
         )?;
         self.sites
             .iter()

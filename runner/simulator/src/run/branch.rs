@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use chaosrun_policies::trials::Moment;
+use chaosrun_policies::trials::TrialRecord;
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::world::World;
@@ -49,8 +49,9 @@ pub struct BranchRunner<'a> {
     pub(crate) faultless_edges: Vec<u32>,
     /// The most threads that a server had at once in the last branch, if it listed its call sites.
     pub(crate) most_threads: u64,
-    /// The moments of the last branch, each with the instructions that the branch executed up to it.
-    pub(crate) moments: Vec<(Moment, u64)>,
+    /// The instructions that the last branch executed before each fault of its trial, and before its quiet
+    /// period.
+    pub(crate) trial_marks: Vec<u64>,
     /// Whether the next branch leaves a trail, and the trail that it may follow.
     pub(crate) leaves_trail: bool,
     pub(crate) earlier_trail: Option<Arc<RunTrail>>,
@@ -120,7 +121,7 @@ impl<'a> BranchRunner<'a> {
             observed_edges: None,
             faultless_edges: Vec::new(),
             most_threads: 0,
-            moments: Vec::new(),
+            trial_marks: Vec::new(),
             leaves_trail: false,
             earlier_trail: None,
             rests: None,
@@ -313,7 +314,7 @@ impl<'a> BranchRunner<'a> {
         let mut early_checks = EarlyChecks::new(simulation);
         let servers = self.plan.single_vcpu_servers();
         self.most_threads = 0;
-        self.moments.clear();
+        self.trial_marks.clear();
         let mut faultless = Vec::new();
         let mut note_faultless = |simulation: &Simulation<'_>| {
             if self.observed_edges.is_some() && simulation.controller.fault_count() == 0 {
@@ -332,7 +333,7 @@ impl<'a> BranchRunner<'a> {
             }
             simulation.mark_trail()?;
             end = simulation.step(observer)?;
-            collect_moments(simulation, baseline.executed, &mut self.moments);
+            mark_trial(simulation, baseline.executed, &mut self.trial_marks);
             if let Some(rests) = &mut self.rests {
                 rests.follow(simulation)?;
             }
@@ -430,10 +431,9 @@ impl<'a> BranchRunner<'a> {
         self.simulation.controller.describe_failure(violation)
     }
 
-    /// A bit for each step of the last branch's trial whose fault has started as planned.
-    pub(crate) fn struck(&self) -> u32 {
-        let record = self.simulation.controller.injector().trial_record();
-        record.map_or(0, |it| it.struck)
+    /// What the trial of the last branch has recorded.
+    pub(crate) fn trial_record(&self) -> Option<TrialRecord> {
+        Some(self.simulation.controller.injector().trial()?.record())
     }
 
     pub(crate) fn take_trail(&mut self) -> Option<RunTrail> {
@@ -550,11 +550,13 @@ impl<'a> BranchRunner<'a> {
     }
 }
 
-/// Adds the new moments of a trial, each with the instructions executed after the first `before`.
-fn collect_moments(simulation: &Simulation<'_>, before: u64, moments: &mut Vec<(Moment, u64)>) {
-    if let Some(record) = simulation.controller.injector().trial_record() {
-        let new = record.moments.iter().skip(moments.len());
-        moments.extend(new.map(|it| (it.clone(), simulation.world.executed() - before)));
+/// Adds the instructions executed after the first `before` for each new fault of a trial, and for its end.
+fn mark_trial(simulation: &Simulation<'_>, before: u64, marks: &mut Vec<u64>) {
+    let controller = &simulation.controller;
+    if let Some(trial) = controller.injector().trial() {
+        let is_quiet = controller.since_ready() >= controller.executor().quiet_from_ns();
+        let count = trial.fault_count() + usize::from(is_quiet);
+        marks.resize_with(count, || simulation.world.executed() - before);
     }
 }
 

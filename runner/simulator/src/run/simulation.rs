@@ -130,7 +130,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         bursts,
         lag,
         probe,
-        trial,
+        ref trial,
         quiet_after_ns,
         start: _,
     } = *fork;
@@ -155,7 +155,9 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     hints.bursts = bursts.unwrap_or(hints.bursts);
     hints.lag = lag.unwrap_or(hints.lag);
     hints.probe = probe.or(hints.probe);
-    hints.trial = trial.or(hints.trial);
+    if !trial.is_empty() {
+        hints.trial.clone_from(trial);
+    }
     hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
 }
 
@@ -355,7 +357,7 @@ impl<'a> Simulation<'a> {
                     faults,
                     inputs,
                     schedule,
-                    ..*fork
+                    ..fork.clone()
                 },
             );
             self.forks = rest;

@@ -32,9 +32,6 @@ pub struct PlannedBranch {
     /// The key of the site that this branch probes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) site: Option<u64>,
-    /// For each step of a trial, the keys under which it is counted. The last is that of its entry.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) trial: Vec<Vec<u64>>,
     /// Whether the branch continues past failures that are not fatal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::explore) survives_failures: bool,
@@ -135,7 +132,7 @@ mod tests {
         let forks_after = |length_ns| {
             let mut witness = Witness {
                 from: crate::explore::tree::ROOT,
-                forks: vec![dense],
+                forks: vec![dense.clone()],
                 redraws: Vec::new(),
                 at_ns: length_ns,
                 round: 1,
@@ -150,7 +147,7 @@ mod tests {
             quiet_after_ns: Some(0),
             ..ForkSpec::default()
         };
-        assert_eq!(forks_after(40), [dense, end]);
+        assert_eq!(forks_after(40), [dense.clone(), end]);
         assert_eq!(forks_after(100), [dense]);
     }
 }

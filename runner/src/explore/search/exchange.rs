@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::corpus::{CorpusMark, Novelty, SharedEntry};
 use super::failures::FailureLog;
 use super::sites::{SiteMark, SiteNews};
-use super::trials::TrialCoverage;
+use super::trials::TrialList;
 use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
 use crate::explore::islands::{EpochId, IslandProgress, mix};
@@ -43,7 +43,7 @@ pub(crate) struct EpochBaseline {
     strategies: StrategyTable,
     corpus: CorpusMark,
     sites: SiteMark,
-    trials: TrialCoverage,
+    trials: TrialList,
 }
 
 /// What an island did in one epoch.
@@ -68,8 +68,8 @@ pub struct EpochReport {
     /// The new and revisited corpus entries. Its paths also cover the witnesses.
     corpus: Discoveries,
     sites: Vec<SiteNews>,
-    #[serde(default, skip_serializing_if = "TrialCoverage::is_empty")]
-    trials: TrialCoverage,
+    #[serde(default, skip_serializing_if = "TrialList::is_empty")]
+    trials: TrialList,
 }
 
 impl Discoveries {
@@ -147,7 +147,7 @@ impl Search {
             strategies: self.strategies.clone(),
             corpus: self.corpus.mark(),
             sites: self.portfolio.sites.mark(),
-            trials: self.portfolio.trials.coverage.clone(),
+            trials: self.portfolio.trials.list.clone(),
         }
     }
 
@@ -192,7 +192,7 @@ impl Search {
             coverage,
             corpus: Discoveries { paths, entries },
             sites: self.portfolio.sites.changes(&baseline.sites),
-            trials: self.portfolio.trials.coverage.since(&baseline.trials),
+            trials: self.portfolio.trials.list.since(&baseline.trials),
         };
         (report, published)
     }
@@ -231,7 +231,7 @@ impl Search {
                 .or_default()
                 .merge(stats);
         }
-        self.portfolio.trials.coverage.merge(trials);
+        self.portfolio.trials.list.merge(trials);
         self.tally.merge(&tally);
         self.assertions.merge(&assertions);
         let novelty = self.corpus.record_coverage(&coverage);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use chaosrun_language::plan::Plan;
-use chaosrun_language::plan::fault::FaultTrigger;
+use chaosrun_language::plan::fault::{FaultGenerator, FaultTrigger};
 use chaosrun_language::plan::model::{
     CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
 };
@@ -168,6 +168,16 @@ fn is_dense_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
         && (has_history || plan.is_tested_stack())
 }
 
+/// Whether trials in turn take most of their share. Those draw only on blocks that last throughout a run.
+fn is_trials_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
+    let faults = &plan.faults;
+    let lasts = |it: &FaultGenerator| it.start_ns == 0 && it.until_ns >= faults.quiet_from_ns;
+    is_dense_main_stage(plan, explore)
+        && can_run(SearchTechnique::Trials, plan)
+        && faults.schedule.is_empty()
+        && faults.random.iter().all(lasts)
+}
+
 /// A technique's weight, which is zero if it is not used.
 fn weight_of(
     technique: SearchTechnique,
@@ -198,7 +208,7 @@ fn weight_of(
         SearchTechnique::Corpus if has_faults(plan) => 4,
         SearchTechnique::Corpus => 8,
         _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
-        // The benchmark shows no gain over dense timelines.
+        SearchTechnique::Trials if is_trials_main_stage(plan, explore) => 768,
         SearchTechnique::Trials => 24 * u64::from(is_selected),
         SearchTechnique::Dense if is_dense_main_stage(plan, explore) => 96,
         SearchTechnique::Lag => 24 * u64::from(is_selected || is_dense_main_stage(plan, explore)),
@@ -576,6 +586,24 @@ mod tests {
             [false, true]
         );
         assert_eq!(uses("", "explore"), [true, true]);
+    }
+
+    #[test]
+    fn trials_lead_the_search_of_a_cluster_unless_it_pins_a_released_model() {
+        let leader = |node, rest: &str| {
+            let portfolio = portfolio(node, &format!("workload set client=redis; explore; {rest}"));
+            portfolio
+                .shares
+                .into_iter()
+                .max_by_key(|it| it.weight)?
+                .technique
+        };
+        assert_eq!(leader("replicas 3", ""), Some(SearchTechnique::Trials));
+        assert_eq!(
+            leader("replicas 3", "model 4"),
+            Some(SearchTechnique::Dense)
+        );
+        assert_ne!(leader("", ""), Some(SearchTechnique::Trials));
     }
 
     #[test]

@@ -18,8 +18,6 @@ use super::{PlannedBranch, Search};
 const BRANCH_OVERHEAD: u64 = 5_000_000;
 /// A first guess at how many probes cost as much as a whole run.
 const PROBES_PER_RUN: u64 = 8;
-/// The same for trials.
-const TRIALS_PER_RUN: u64 = 4;
 /// The limit on the extra branches that a stage is charged for trying an option again.
 const MAX_PASS_PENALTY: u64 = 3;
 
@@ -91,13 +89,6 @@ impl StageScheduler {
     /// The mean cost of a stage's branches, or a guess from all branches if it has none yet.
     fn expected_cost(&self, account: &StageAccount) -> u64 {
         let overall = || {
-            let mut trials = self
-                .accounts
-                .iter()
-                .filter(|it| it.stage == StageId::Trials);
-            if let Some(trials) = trials.next() {
-                return (trials.cost.saturating_mul(TRIALS_PER_RUN)).checked_div(trials.branches);
-            }
             let divisor = if matches!(account.stage, StageId::Probes(_)) {
                 PROBES_PER_RUN
             } else {

@@ -60,7 +60,7 @@ impl Search {
                 self.portfolio.sites.validate_timelines()?;
             }
         }
-        self.portfolio.trials.validate(&self.tree)?;
+        self.portfolio.trials.validate()?;
         self.scheduler.validate()?;
         self.failures.validate()?;
         self.corpus.validate()?;

@@ -23,13 +23,10 @@ const SETUP_GRACE_NS: u64 = 30_000_000_000;
 /// Set-up jobs often begin with `sleep 30`.
 const JOB_GRACE_NS: u64 = 60_000_000_000;
 
-fn trial_steps(numbers: &[i64]) -> Option<[[u32; 4]; MAX_TRIAL_STEPS]> {
-    let mut steps = [[0; 4]; MAX_TRIAL_STEPS];
-    let slots = steps.as_flattened_mut().get_mut(..numbers.len())?;
-    for (slot, number) in slots.iter_mut().zip(numbers) {
-        *slot = *number as u32;
-    }
-    (!numbers.is_empty() && numbers.len().is_multiple_of(4)).then_some(steps)
+fn trial_steps(numbers: &[i64]) -> Option<Vec<[u32; 4]>> {
+    let (steps, rest) = numbers.as_chunks::<4>();
+    (rest.is_empty() && (1..=MAX_TRIAL_STEPS).contains(&steps.len()))
+        .then(|| Vec::from_iter(steps.iter().map(|step| step.map(|number| number as u32))))
 }
 
 impl Lowerer<'_> {
@@ -295,7 +292,7 @@ impl Lowerer<'_> {
             bursts: fork.field("bursts").map(|_| fork.bool("bursts")),
             lag: fork.field("lag").map(|_| fork.bool("lag")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
-            trial,
+            trial: trial.unwrap_or_default(),
             quiet_after_ns: fork.amount("quiet-after"),
             start: StartSpec::default(),
         }

@@ -477,7 +477,7 @@ pub const FORK_TRIAL: KeyDef = key(
     "trial",
     ValueType::Ints(0, u32::MAX as i64),
     "The steps of a [trial](design/search.md#trials), as a search chose them: the numbers of each one's \
-     class, node, aim and site. Minimizing turns them into explicit faults. Requires this fork's \
+     class, node, aim and moment. Minimizing turns them into explicit faults. Requires this fork's \
      `faults` key.",
 )
 .since(5);

@@ -175,7 +175,6 @@ impl Search {
             technique: None,
             probes: 0,
             site: None,
-            trial: Vec::new(),
             survives_failures: false,
             observed_edges: None,
             own_start: None,

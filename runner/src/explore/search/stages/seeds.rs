@@ -101,7 +101,6 @@ impl Search {
             technique: Some(technique.to_owned()),
             probes: 0,
             site: None,
-            trial: Vec::new(),
             survives_failures: false,
             observed_edges: None,
             own_start: None,

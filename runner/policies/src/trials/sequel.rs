@@ -1,0 +1,166 @@
+//! Sequels: faults that follow another at a drawn point of it. Damage often stays hidden until a node
+//! restarts from its files, or until the system has to rely on it.
+
+use chaosrun_faults::log_uniform_over;
+
+use super::strike::{Ending, HeldFault};
+use super::weights::{self, Sequel, SequelTime};
+use super::{MS, STREAM, TrialFault, TrialPolicy, TrialTimer, replicas_of};
+use crate::PolicyContext;
+
+/// The range of the time from a sequel's cue to its start.
+const DELAY_NS: (u64, u64) = (4 * MS, 512 * MS);
+/// A sequel is dropped if its cue takes longer than this.
+const PATIENCE_NS: u64 = 6_000 * MS;
+/// A server gets all crashes that are drawn for it if one in this many of its steps is a crash.
+const CRASH_FACTOR: u64 = 6;
+
+#[derive(Debug, Clone, Copy)]
+enum SequelCue {
+    /// The end of the fault that began at this time, and then perhaps a write.
+    End { began_ns: u64, awaits_write: bool },
+    /// A write from this time on.
+    Write(u64),
+    /// Its timer is set.
+    Timer,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingSequel {
+    fault: TrialFault,
+    node: usize,
+    cue: SequelCue,
+    expires_ns: u64,
+}
+
+impl TrialPolicy {
+    /// Draws the sequel of a fault that has just started, unless an earlier one is still to come.
+    pub(super) fn draw_sequel(
+        &mut self,
+        strike: &HeldFault,
+        is_alone: bool,
+        cx: &mut PolicyContext<'_, '_>,
+    ) {
+        if self.sequel.is_some() {
+            return;
+        }
+        let Some((fault, node)) = Self::draw_target(strike, is_alone, cx) else {
+            return;
+        };
+        if fault.is_crash() && !self.draws_crash(node, cx) {
+            return;
+        }
+        let (stream, length_ns) = (cx.stream(STREAM), strike.until_ns - strike.began_ns);
+        let time = weights::draw(weights::sequel_times(strike.fault), stream);
+        // A node that is down takes no second fault.
+        let is_down = strike.ending == Ending::Restart && node == strike.node;
+        let cue = match time {
+            Some(time @ (SequelTime::During | SequelTime::Last)) if !is_down => {
+                let delay_ns = match time {
+                    SequelTime::During => stream.below(length_ns),
+                    _ => length_ns.saturating_sub(MS),
+                };
+                self.timers
+                    .set(cx.now + delay_ns, TrialTimer::Sequel, cx.executor);
+                SequelCue::Timer
+            }
+            _ => SequelCue::End {
+                began_ns: strike.began_ns,
+                awaits_write: time == Some(SequelTime::AfterWrite),
+            },
+        };
+        self.sequel = Some(PendingSequel {
+            fault,
+            node,
+            cue,
+            expires_ns: strike.until_ns + PATIENCE_NS,
+        });
+    }
+
+    /// Sequels crash a server only as readily as the steps do. The search has few or no crashes among those
+    /// if restarts cost much, or if they could repair damage.
+    fn draws_crash(&self, node: usize, cx: &mut PolicyContext<'_, '_>) -> bool {
+        let first_replica = self.recorder.first_replicas[node];
+        let own = self
+            .steps
+            .iter()
+            .filter(|it| Some(it.node) == first_replica);
+        let crashes = own.clone().filter(|it| it.fault.is_crash()).count() as u64;
+        cx.stream(STREAM).below(own.count() as u64) < CRASH_FACTOR * crashes
+    }
+
+    fn draw_target(
+        strike: &HeldFault,
+        is_alone: bool,
+        cx: &mut PolicyContext<'_, '_>,
+    ) -> Option<(TrialFault, usize)> {
+        let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
+            Sequel::None => true,
+            Sequel::Again | Sequel::Onwards => {
+                weights::single(strike.fault) > 0 && strike.fault.surge_writes().is_none()
+            }
+            Sequel::Action => !cx.plan.faults.actions.is_empty(),
+            Sequel::Same(fault) | Sequel::Other(fault) => fault.is_permitted(cx.plan, strike.node),
+        };
+        let is_at_file = cx
+            .executor
+            .trapped_call()
+            .is_some_and(|it| it.call.port.is_none());
+        let sequels = weights::sequels(strike.fault, is_at_file, is_alone)
+            .iter()
+            .copied();
+        let sequels = Vec::from_iter(sequels.filter(is_possible));
+        match weights::draw(&sequels, cx.stream(STREAM))? {
+            Sequel::None => None,
+            Sequel::Same(fault) => Some((fault, strike.node)),
+            Sequel::Other(fault) => Some((fault, cx.draw_peer(fault, strike.node)?)),
+            Sequel::Again => Some((strike.fault, strike.node)),
+            Sequel::Onwards => {
+                let replicas = Vec::from_iter(replicas_of(cx.plan, strike.node));
+                let next = replicas.iter().find(|node| **node > strike.node);
+                Some((strike.fault, *next.or(replicas.first())?))
+            }
+            Sequel::Action => {
+                let actions = (0..=u8::MAX)
+                    .map(TrialFault::Action)
+                    .zip(cx.plan.faults.actions.values());
+                let actions =
+                    Vec::from_iter(actions.map(|(fault, it)| (fault, weights::action(it.is_rare))));
+                let fault = weights::draw(&actions, cx.stream(STREAM))?;
+                Some((
+                    fault,
+                    cx.draw_peer(fault, strike.node).unwrap_or(strike.node),
+                ))
+            }
+        }
+    }
+
+    /// Sets the timer of the sequel if its cue has come.
+    pub(super) fn time_sequel(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        self.sequel.take_if(|it| cx.now > it.expires_ns);
+        let Some(sequel) = &mut self.sequel else {
+            return;
+        };
+        match sequel.cue {
+            SequelCue::Timer => return,
+            SequelCue::End { began_ns, .. } if self.pace.has_fault_from(began_ns) => return,
+            SequelCue::End {
+                awaits_write: true, ..
+            } => return sequel.cue = SequelCue::Write(cx.now),
+            SequelCue::Write(since_ns) if !cx.executor.acknowledgements.has_one_since(since_ns) => {
+                return;
+            }
+            SequelCue::End { .. } | SequelCue::Write(_) => sequel.cue = SequelCue::Timer,
+        }
+        let delay_ns = log_uniform_over(cx.stream(STREAM), DELAY_NS.0, DELAY_NS.1);
+        sequel.expires_ns = u64::MAX;
+        self.timers
+            .set(cx.now + delay_ns, TrialTimer::Sequel, cx.executor);
+    }
+
+    pub(super) fn strike_sequel(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        if let Some(PendingSequel { fault, node, .. }) = self.sequel.take() {
+            self.strike(fault, node, None, cx);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! The steps of the next trial: the entries that have had the least for their weight.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
+use chaosrun_policies::trials::weights::{
+    CROWDS, PASSING_ODDS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, SPARING_ODDS, START_DIVISOR,
+    SURGE_EIGHTHS, WAITING_EIGHTHS, YIELD,
+};
+use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
+use chaosrun_vmm::tape::Stream;
+
+use super::costs::UNIT;
+use super::list::key_of;
+use super::{KnownMoment, TrialTable};
+use crate::explore::islands::mix;
+
+/// The fixed-point value of one try, and of a certain chance.
+const ONE: u64 = 256;
+/// A moment is routine if it comes in one of this many intervals without faults.
+const ROUTINE_ODDS: u32 = 4;
+/// An island takes the entries of another only if they are this many times better than its own.
+const FOREIGN_FACTOR: u64 = 64;
+
+/// An entry that a trial may take.
+#[derive(Clone, Copy)]
+struct Offer {
+    step: TrialStep,
+    /// Lower is better.
+    rank: u64,
+    /// What it is expected to cost, in [units](UNIT) times [`ONE`].
+    cost: u64,
+    /// The intervals of a trial in which its moment comes.
+    frequency: u64,
+}
+
+/// Ranks entries for one trial.
+struct Ranking<'a, C> {
+    table: &'a TrialTable,
+    cost_of: C,
+    /// How often each entry is in the trials that have not finished.
+    pending: BTreeMap<u64, u64>,
+    /// The kinds of servers that get no crash.
+    spared: BTreeSet<usize>,
+    salt: u64,
+}
+
+impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
+    /// How often an entry has been tried, or is expected to be. `chance` is that of its moment to come in a
+    /// trial.
+    fn tries(&self, step: TrialStep, chance: u64) -> u64 {
+        let key = key_of(step);
+        let pending = self.pending.get(&key).copied().unwrap_or(0);
+        u64::from(self.table.list.tries(key)) * ONE + pending * chance
+    }
+
+    /// An untried entry counts as tried `least` times. The less that is, the sooner it comes.
+    fn offer(&self, step: TrialStep, weight: u64, chance: u64, least: u64) -> Option<Offer> {
+        let hits_spared = match step.fault {
+            TrialFault::Blackout | TrialFault::KillPeer => !self.spared.is_empty(),
+            fault => fault.is_crash() && self.spared.contains(&step.node),
+        };
+        let (key, cost) = (key_of(step), (self.cost_of)(step.fault));
+        let is_foreign = (self.table.island).is_some_and(|(own, count)| key % count != own);
+        let factors = [
+            self.tries(step, chance) + least,
+            // Luck changes a rank by up to a factor of two.
+            ONE + (mix(self.salt, key) >> 56),
+            // A moment that seldom comes is an opportunity, and costs nothing until it does.
+            ONE / 4 + chance,
+            if is_foreign { FOREIGN_FACTOR } else { 1 },
+        ];
+        (!hits_spared).then(|| Offer {
+            step,
+            rank: factors.into_iter().fold(cost, u64::saturating_mul) / weight.max(1),
+            cost: cost * chance,
+            frequency: 0,
+        })
+    }
+
+    fn singles(&self) -> Vec<Offer> {
+        let yields = self.table.yields();
+        let offers = self.table.singles().filter_map(|(step, weight)| {
+            let moments = yields.get(&step.fault.into()).copied().unwrap_or(0);
+            let factor = YIELD.0 + moments.min(YIELD.1);
+            // Each comes once before most come again. Surges grow instead.
+            let least = step.fault.surge_writes().map_or(ONE / 16, |_| ONE / 3);
+            self.offer(step, weight * ONE * factor / YIELD.0, ONE, least)
+        });
+        offers.collect()
+    }
+
+    /// The best interruption of each moment.
+    fn interruptions(&self) -> Vec<Offer> {
+        let crowd_of = |it: &KnownMoment| {
+            let is_routine = self.table.is_routine(it);
+            (it.moment.node, it.moment.kind, is_routine, it.is_in_start)
+        };
+        let (moments, mut crowds) = (self.table.moments.values(), BTreeMap::new());
+        for known in moments.clone() {
+            *crowds.entry(crowd_of(known)).or_default() += 1;
+        }
+        moments
+            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)]))
+            .collect()
+    }
+
+    /// The best interruption of a moment, which is one of a `crowd` of its kind.
+    fn interruption(&self, known: &KnownMoment, crowd: u64) -> Option<Offer> {
+        let table = self.table;
+        let is_rare = !table.is_routine(known);
+        let chance = match is_rare {
+            true => table.chance_of(known),
+            false => ONE,
+        };
+        let steps = Vec::from_iter(table.interruptions(known));
+        let tries: u64 = steps
+            .iter()
+            .map(|(step, _)| self.tries(*step, chance))
+            .sum();
+        let most = CROWDS[usize::from(is_rare)];
+        let offers = steps.into_iter().filter_map(|(step, weight)| {
+            let divisor = if known.is_in_start { START_DIVISOR } else { 1 };
+            let weight = weight * ONE * most / crowd.max(most) / divisor;
+            self.offer(TrialStep { is_rare, ..step }, weight, chance, ONE / 4)
+        });
+        let best = offers.min_by_key(|it| it.rank)?;
+        Some(Offer {
+            // Each moment gets one fault before most get another.
+            rank: (best.rank / ONE).saturating_mul(3 * ONE + tries),
+            frequency: known.intervals.min(1 << 32) / table.trials_since(known),
+            ..best
+        })
+    }
+}
+
+/// The best offers whose costs add up to about that many ordinary faults.
+fn best_for(mut offers: Vec<Offer>, faults: u64) -> Vec<Offer> {
+    offers.sort_by_key(|it| it.rank);
+    let mut left = faults * UNIT * ONE;
+    let is_affordable = |it: &Offer| {
+        // One costly step must not crowd out the rest.
+        let rest = left.saturating_sub(it.cost.min(2 * UNIT * ONE));
+        std::mem::replace(&mut left, rest) > 0
+    };
+    offers.into_iter().take_while(is_affordable).collect()
+}
+
+impl TrialTable {
+    fn is_routine(&self, known: &KnownMoment) -> bool {
+        let intervals = (self.finished.calm_intervals).saturating_sub(known.before.calm_intervals);
+        known.seen.calm_intervals > intervals / ROUTINE_ODDS
+    }
+
+    /// The trials that have finished since a moment first came.
+    fn trials_since(&self, known: &KnownMoment) -> u64 {
+        self.finished
+            .trials
+            .saturating_sub(known.before.trials)
+            .max(1)
+            .into()
+    }
+
+    /// The chance that a moment comes in a trial.
+    fn chance_of(&self, known: &KnownMoment) -> u64 {
+        (ONE * u64::from(known.seen.trials) / (self.trials_since(known) + 1)).clamp(1, ONE)
+    }
+
+    /// How many rare moments with untried interruptions each class of faults has led to.
+    fn yields(&self) -> BTreeMap<u32, u64> {
+        let mut yields = BTreeMap::new();
+        for known in self.moments.values() {
+            let mut steps = self.interruptions(known);
+            if let Some(cause) = known.cause
+                && self.chance_of(known) <= ONE / 2
+                && steps.any(|(step, _)| self.list.tries(key_of(step)) == 0)
+            {
+                *yields.entry(cause.into()).or_default() += 1;
+            }
+        }
+        yields
+    }
+
+    /// Chooses the steps of a trial with about this many `turns`. The `pending` steps are those of the trials
+    /// that have not finished.
+    pub fn choose<'a>(
+        &self,
+        turns: u64,
+        pending: impl Iterator<Item = &'a [u32; 4]>,
+        draws: &mut Stream,
+    ) -> Vec<[u32; 4]> {
+        let groups = self.groups.iter().map(|it| it.nodes[0]);
+        let mut ranking = Ranking {
+            table: self,
+            cost_of: self.costs.relative(),
+            pending: BTreeMap::new(),
+            spared: groups.filter(|_| draws.below(SPARING_ODDS) == 0).collect(),
+            salt: draws.any(),
+        };
+        for step in pending.flat_map(|it| TrialStep::try_from(*it)) {
+            *ranking.pending.entry(key_of(step)).or_default() += 1;
+        }
+        let (mut rare, routine): (Vec<_>, Vec<_>) = ranking
+            .interruptions()
+            .into_iter()
+            .partition(|it| it.step.is_rare);
+        let eighths = WAITING_EIGHTHS[draws.below(4) as usize];
+        let waits = (turns * eighths + draws.below(8)) / 8;
+        let (all_turns, turns) = (turns, turns - waits);
+        let mut offers = best_for(routine, turns * (8 - SINGLE_EIGHTHS) / 8);
+
+        let (surges, singles): (Vec<_>, Vec<_>) = ranking
+            .singles()
+            .into_iter()
+            .partition(|it| it.step.fault.surge_writes().is_some());
+        offers.extend(best_for(
+            singles,
+            turns.saturating_sub(offers.len() as u64).max(1),
+        ));
+        let surge = surges.into_iter().min_by_key(|it| it.rank);
+        offers.extend(
+            surge.filter(|it| draws.below(it.cost) < turns * UNIT * ONE * SURGE_EIGHTHS / 8),
+        );
+        // Only crashes may be allowed, and all servers spared.
+        if offers.is_empty() {
+            return self
+                .singles()
+                .take(1)
+                .map(|(step, _)| step.into())
+                .collect();
+        }
+
+        rare.retain(|_| draws.below(PASSING_ODDS) != 0);
+        offers.extend(best_for(rare, all_turns + waits));
+        let wait = TrialStep::new(TrialFault::Wait, self.groups[0].nodes[0], TrialAim::Leader);
+        offers.extend((0..waits).map(|_| Offer {
+            step: wait,
+            rank: 0,
+            cost: 0,
+            frequency: 0,
+        }));
+        offers.truncate(MAX_TRIAL_STEPS);
+        // A moment that comes once must find its step waiting. The others spread over the trial.
+        offers.sort_by_cached_key(|it| match it.step.is_rare {
+            true => draws.below(ONE) * it.frequency / (it.frequency + 2),
+            false => draws.below(ONE),
+        });
+        let steps = offers.into_iter().map(|Offer { step, .. }| {
+            let count = self.costs.count(step.fault);
+            let is_alone = draws.below(count + SEQUEL_HALF_LIFE) < count;
+            TrialStep { is_alone, ..step }.into()
+        });
+        steps.collect()
+    }
+}
