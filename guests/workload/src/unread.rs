@@ -36,7 +36,9 @@ mod tests {
     #[test]
     fn each_server_reads_each_key_once_and_the_newest_first() {
         let mut unread = UnreadKeys::new(2);
-        [1, 2, 3, 1].map(|key| unread.on_acknowledged(key));
+        for key in [1, 2, 3, 1] {
+            unread.on_acknowledged(key);
+        }
         assert_eq!(
             (unread.take(0, 2), unread.take(0, 2)),
             (vec![1, 3], vec![2])

@@ -62,7 +62,7 @@ fn trial(
 
 fn serving_from(from_ns: u64) -> impl Fn(&mut FaultInjector<'_>, u64) {
     move |injector, at| {
-        if at >= from_ns || at < 280 * MS {
+        if at >= from_ns || at < 200 * MS {
             injector.executor.acknowledgements.on_success(at);
         }
     }
