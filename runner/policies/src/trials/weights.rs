@@ -11,7 +11,7 @@ pub const fn single(fault: F) -> u64 {
     match fault {
         F::Wait | F::Heal | F::LateMessage | F::IsolatePeer | F::KillPeer => 0,
         F::Isolate | F::Action(_) | F::Upgrade | F::NODE_KILL => 24,
-        // Waits have as many writes.
+        // The volleys during a wait already send as many writes as the smallest overload.
         F::Overload(0) => 0,
         F::Lag(0) => 8,
         F::Lag(_) | F::Overload(_) => 16,
@@ -100,8 +100,8 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
 pub const SPARING_ODDS: u64 = 5;
 /// One in this many rare moments is left alone, so that trials also get to the later ones of a reaction.
 pub const PASSING_ODDS: u64 = 3;
-/// Beyond this many, the routine moments of one kind share their weight, and so do the rare ones. One `send`
-/// in a program's source can make half of its sites.
+/// The most routine and the most rare moments of one kind that get their full weight. Any more share that
+/// total, because one `send` in a program's source can make half of its sites.
 pub const CROWDS: [u64; 2] = [2, 12];
 /// A single fault gains its weight again for each so many seldom moments with untried interruptions that it
 /// has led to, up to the second number of those.

@@ -168,7 +168,7 @@ fn is_dense_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
         && (has_history || plan.is_tested_stack())
 }
 
-/// Whether trials in turn take most of their share. Those draw only on blocks that last throughout a run.
+/// Whether trials replace dense timelines as the main stage. They need faults that are allowed at any time.
 fn is_trials_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
     let faults = &plan.faults;
     let lasts = |it: &FaultGenerator| it.start_ns == 0 && it.until_ns >= faults.quiet_from_ns;

@@ -102,7 +102,7 @@ fn every_entry_gets_its_turn() {
 }
 
 #[test]
-fn a_moment_that_seldom_comes_is_mostly_interrupted_when_it_does() {
+fn a_moment_that_seldom_comes_is_still_interrupted_several_times() {
     let struck = run(&mut table(), 1, (51, 200), |_| 1_000);
     let is_rare = |step: &&TrialStep| matches!(step.aim, TrialAim::Call(RARE_SITE, _));
     let (rare, all) = (struck.iter().filter(is_rare).count(), struck.len());
