@@ -78,6 +78,13 @@ pub fn mounted_disk<'p>(plan: &'p Plan, event: &CallEvent) -> Option<&'p DiskSpe
     mounted.max_by_key(|disk| disk.mount.as_ref().map(String::len))
 }
 
+/// The node at the other end of the call's connection, if that is known.
+pub fn peer_of(plan: &Plan, event: &CallEvent) -> Option<usize> {
+    let address = event.traits.peer?;
+    let mut nics = plan.nodes.iter().map(|node| node.nics.iter());
+    nics.position(|mut own| own.any(|nic| nic.address.parse() == Ok(address)))
+}
+
 /// The system call at which a logged fault was injected, if any.
 pub fn triggering_call(fault: &InjectedFault) -> Option<TriggeringCall> {
     let own = FaultCall::of(fault).filter(|call| !call.is_edge())?;

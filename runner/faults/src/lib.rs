@@ -28,7 +28,7 @@ pub use executor::budget::{BudgetUsage, FaultCost};
 pub use executor::repair::class_for_checkers;
 pub use executor::workloads::{BURST_PROCESS, WARM_UP_NS};
 pub use executor::{ActiveFault, FaultExecutor};
-pub use fault_call::{ARM_AHEAD_NS, FaultCall, mounted_disk, triggering_call};
+pub use fault_call::{ARM_AHEAD_NS, FaultCall, mounted_disk, peer_of, triggering_call};
 pub use kinds::{DrawContext, draw_action_choice, draw_effect, draw_partial_layout, is_crash};
 pub use log::{InjectionLog, LogReader, MAX_LOGGED_REQUESTS};
 pub use request::{Cue, FaultPurpose, FaultRequest, RequestSource, ResolvedFault};

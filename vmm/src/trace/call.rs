@@ -196,6 +196,9 @@ pub struct CallTraits {
     pub syncs_write: bool,
     /// For a trapped partial write, the time since it began. A trap must be armed before that.
     pub elapsed_ns: u64,
+    /// The other end of a connection, if the program knows it.
+    #[serde(default)]
+    pub peer: Option<std::net::Ipv4Addr>,
 }
 
 /// A call that was observed or trapped.

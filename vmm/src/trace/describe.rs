@@ -18,6 +18,8 @@ const O_WRITES: u64 = 3;
 const O_TRUNC: u64 = 0x200;
 /// FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE.
 const FALLOCATE_FREES: u64 = 0x2 | 0x8;
+/// The size class of sends from 256 bytes on.
+const LARGE_TEXT: u32 = 4;
 
 /// A call with what the tracer itself needs to know about it.
 pub(super) struct DescribedCall {
@@ -167,7 +169,9 @@ impl<'a> CallDescriber<'a> {
                 (on_file?, None, role_hash(path))
             }
             Some(OpenFile::File { template, .. }) => (on_file?, None, *template),
-            Some(&OpenFile::Socket { port, is_client }) => {
+            Some(&OpenFile::Socket {
+                port, is_client, ..
+            }) => {
                 let (port, target) = socket_target(number, thread, model, (port, is_client));
                 (on_socket?, port, target)
             }
@@ -176,6 +180,9 @@ impl<'a> CallDescriber<'a> {
             DescribedCall::from(self.call(kind, file, port, [target, thread.stack_hash()]));
         if port.is_some() && model.has(ModelRule::ClientSites) {
             described.call.site = described.call.site & !1 | (target & 1) as u32;
+        }
+        if let Some(&OpenFile::Socket { peer, .. }) = file {
+            described.traits.peer = peer.filter(|_| model.has(ModelRule::MessageSites));
         }
         if let Some(CallSubject {
             file: OpenFile::File { syncs_writes, .. },
@@ -255,7 +262,7 @@ fn socket_target(
 ) -> (Option<u16>, u64) {
     // A socket that has been neither bound nor connected belongs to a client.
     let (port, is_client) = match port == 0 && model.has(ModelRule::DatagramPorts) {
-        true => destination_port(number, thread).map_or((port, is_client), |port| (port, true)),
+        true => (thread.destination_port(number)).map_or((port, is_client), |port| (port, true)),
         false => (port, is_client),
     };
     // An event loop sends everything from one place, but the size hints at the message type.
@@ -263,19 +270,16 @@ fn socket_target(
         Sysno::write | Sysno::sendto => (thread.argument(2) | 1).ilog2() / 2,
         _ => 0,
     };
-    let target = u64::from(size) << 17 | u64::from(port) << 1 | u64::from(is_client);
+    let words = (model.has(ModelRule::MessageSites))
+        .then(|| thread.message_class(number))
+        .flatten();
+    // Larger texts of one type differ only in their data.
+    let size = words.map_or(size, |_| size.min(LARGE_TEXT));
+    let target = u64::from(words.unwrap_or(0)) << 32
+        | u64::from(size) << 17
+        | u64::from(port) << 1
+        | u64::from(is_client);
     ((port != 0).then_some(port), target)
-}
-
-/// The port in the address that a call sends to, if it has one.
-fn destination_port(number: Sysno, thread: ThreadView<'_>) -> Option<u16> {
-    let address = match number {
-        Sysno::sendto => thread.argument(4),
-        // The address is the first field of a message's header.
-        Sysno::sendmsg | Sysno::sendmmsg => u64::from_le_bytes(thread.bytes(thread.argument(1))?),
-        _ => return None,
-    };
-    Some(u16::from_be_bytes(thread.bytes(address.wrapping_add(2))?))
 }
 
 impl TaskTable {

@@ -12,6 +12,7 @@ mod kernel;
 mod layout;
 mod process;
 mod role;
+mod socket;
 mod stack;
 mod stores;
 mod table;

@@ -1,6 +1,7 @@
 //! A traced process, with the descriptors and mappings that its system calls have created.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub(super) enum OpenFile {
     Socket {
         port: u16,
         is_client: bool,
+        /// The other end, if the program has passed or asked for its address.
+        #[serde(default)]
+        peer: Option<Ipv4Addr>,
     },
 }
 
@@ -100,7 +104,13 @@ impl TracedProcess {
         if self.get(fd)?.path().is_some() {
             return None;
         }
-        self.set(fd, Some(OpenFile::Socket { port, is_client }));
+        let peer = thread.socket_address().filter(|_| is_client);
+        let socket = OpenFile::Socket {
+            port,
+            is_client,
+            peer,
+        };
+        self.set(fd, Some(socket));
         Some(())
     }
 

@@ -325,6 +325,7 @@ impl TaskTable {
                 (IP_FAMILIES.contains(&(thread.argument(0) & 0xffff))).then_some(OpenFile::Socket {
                     port: 0,
                     is_client: false,
+                    peer: None,
                 })
             }
             Sysno::bind => return process.set_port(thread, false),
@@ -336,7 +337,15 @@ impl TaskTable {
                 return Some(());
             }
             Sysno::fcntl if !DUP_COMMANDS.contains(&(thread.argument(1) as u32)) => return None,
-            // A duplicate, or a connection that inherits the port of its listener.
+            // A connection inherits the port of its listener.
+            Sysno::accept | Sysno::accept4 => {
+                let mut connection = process.get(thread.argument(0)).cloned();
+                if let Some(OpenFile::Socket { peer, .. }) = &mut connection {
+                    *peer = thread.socket_address();
+                }
+                connection
+            }
+            // A duplicate.
             _ => process.get(thread.argument(0)).cloned(),
         };
         process.set(result, file);

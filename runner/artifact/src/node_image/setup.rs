@@ -287,7 +287,7 @@ impl ImageBuilder<'_> {
         self.plan.has(ModelRule::Containers)
     }
 
-    /// The kernel modules for the SDK's output files, containers, upgrades and shared volumes.
+    /// The kernel modules for the SDK's output files, containers, upgrades, shared volumes and checksums.
     pub(super) fn more_modules(
         &self,
         node: &NodeSpec,
@@ -297,7 +297,7 @@ impl ImageBuilder<'_> {
         let mut programs = versions
             .iter()
             .flat_map(|contents| contents.programs.values());
-        let wanted: [(bool, &[&str]); 5] = [
+        let wanted: [(bool, &[&str]); 6] = [
             (
                 self.has_containers() && kernel.has_modules(&["fuse"])?,
                 &["fuse"],
@@ -312,6 +312,13 @@ impl ImageBuilder<'_> {
             ),
             (!node.volumes.is_empty(), &["nfsv4"]),
             (serves_volumes(self.plan, node), &["nfsd"]),
+            // Without it, ext4's checksums take a tenth of a server that syncs often.
+            (
+                self.plan.has(ModelRule::HardwareChecksums)
+                    && !node.disks.is_empty()
+                    && kernel.has_modules(&["crc32c_intel"])?,
+                &["crc32c_intel"],
+            ),
         ];
         Ok(wanted
             .iter()

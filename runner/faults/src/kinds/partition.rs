@@ -3,8 +3,8 @@
 use chaosrun_vmm::tape::Stream;
 use chaosrun_vmm::world::{LinkFault, LinkFaultKind};
 
-use crate::one_of;
 use crate::resolver::{FaultResolver, PreparedFault};
+use crate::{one_of, peer_of};
 use chaosrun_language::plan::fault::{PartitionLayout, PartitionShape};
 
 /// One in this many drawn partitions of three or more nodes is partial.
@@ -32,7 +32,8 @@ pub fn draw_partial_layout(
 }
 
 impl FaultResolver<'_> {
-    /// Draws the sides of a partial partition. The victim, if there is one, loses a link.
+    /// Draws the sides of a partial partition. The victim, if there is one, loses a link: that of its
+    /// trapped call, if it is on a connection.
     fn draw_shape(
         &mut self,
         name: &str,
@@ -46,6 +47,13 @@ impl FaultResolver<'_> {
         left.retain(|node| *node != order[0]);
         while !left.is_empty() {
             order.push(left.remove(stream.below(left.len() as u64) as usize));
+        }
+        let peer = (self.trapped.filter(|call| call.node == order[0]))
+            .and_then(|call| peer_of(self.plan, call));
+        if let Some(place) = order[1..].iter().position(|node| Some(*node) == peer)
+            && shape == PartitionShape::Link
+        {
+            order.swap(1, 1 + place);
         }
         let last = order.len() - 1;
         let mut sides = match shape {

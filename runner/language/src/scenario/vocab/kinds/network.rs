@@ -88,7 +88,9 @@ fault!(
                 ValueType::Choice(&["link", "bridge", "ring", "inbound"]),
                 "A partial partition of random nodes: one cut `link`, two sides that a `bridge` node still \
                  reaches, a `ring` in which each node reaches only two others, or one node that gets no \
-                 `inbound` frames. A `ring` may also list its nodes in order, each as a `side`."
+                 `inbound` frames. A `ring` may also list its nodes in order, each as a `side`. At a call on \
+                 a connection, `link` cuts the link to its peer, if the program has passed or asked for the \
+                 peer's address."
             ).since(4),
             key(
                 "among",
