@@ -14,7 +14,7 @@ from typing import Any
 from .subject import Subject
 
 TECHNIQUES = (
-    "corpus environment sequences call-sites crash-states transitions edges first-start calm dense lag trials"
+    "corpus environment sequences call-sites crash-states edges first-start calm dense trials"
 ).split()
 METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.

@@ -11,7 +11,6 @@ use crate::explore::search::Search;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SiteProgress {
     sites: TriedCount,
-    transitions: TriedCount,
     /// The faults that are possible at the sites.
     faults: TriedCount,
     /// The judged faults of a search with dense timelines, which draws faults instead of working through
@@ -25,17 +24,12 @@ pub(super) struct SiteProgress {
 
 impl SiteProgress {
     pub fn of(search: &Search) -> Self {
-        let (tried, all) = search.transitions();
         let account = &search.tally.exercised;
         let counts = account.faults_of(account.faults.keys().map(String::as_str));
         let has_writes = !account.operations.is_empty();
         let mut progress = Self {
             has_writes,
             trials: search.trial_totals(),
-            transitions: TriedCount {
-                tried: tried as u64,
-                all: all as u64,
-            },
             judged: search
                 .has_run(SearchTechnique::Dense)
                 .then_some(if has_writes {
@@ -64,7 +58,6 @@ impl SiteProgress {
     pub fn describe(self) -> Option<String> {
         let Self {
             sites,
-            transitions,
             faults,
             judged,
             has_writes,
@@ -94,15 +87,11 @@ impl SiteProgress {
                 }
             ));
         }
-        let is_done = faults.tried == faults.all && transitions.tried == transitions.all;
+        let is_done = faults.tried == faults.all;
         let outlook = if is_done { "; only repeats remain" } else { "" };
-        let transitions = match transitions.all {
-            0 => String::new(),
-            _ => format!(", and {} transitions", part(transitions)),
-        };
         (sites.all > 0).then(|| {
             format!(
-                "{} call sites tried with {} faults{transitions}{outlook}",
+                "{} call sites tried with {} faults{outlook}",
                 part(sites),
                 part(faults)
             )

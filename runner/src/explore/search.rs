@@ -350,8 +350,6 @@ impl Search {
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
-        let usable_end_ns = (is_usable && !summary.run_ended).then_some(summary.at_ns);
-        let node_id = node_id.or_else(|| self.admit_lag(&branch, usable_end_ns, novelty.edges));
         let length_ns = summary
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
@@ -479,6 +477,8 @@ impl Search {
     /// Brings a search from the checkpoint of a release up to date.
     pub(super) fn migrate(&mut self) {
         self.failures.adopt_unsigned(&self.found);
+        self.scheduler.merge_accounts();
+        self.portfolio.sites.drop_transitions();
     }
 
     pub(super) fn signature_count(&self) -> usize {
@@ -494,7 +494,6 @@ impl Search {
         let planned = self.planned.iter().map(|branch| branch.from);
         candidates
             .chain(self.portfolio.sites.node_ids())
-            .chain(self.portfolio.lag.node_ids())
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

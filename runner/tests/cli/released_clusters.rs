@@ -30,22 +30,20 @@ fn a_dense_timeline_and_the_finding_of_a_stack_replay() {
 
 #[test]
 #[ignore = "merge: runs a cluster"]
-fn a_search_with_lag_roots_continues_from_them() {
+fn a_search_with_lag_roots_continues_with_dense_timelines() {
     for dir in projects() {
         let search = || dir.json("lag/checkpoint.json")["state"]["search"].take();
-        let forks = |search: &serde_json::Value| {
-            let roots = search["portfolio"]["lag"]["roots"].as_array().unwrap();
-            roots
-                .iter()
-                .map(|root| root["forks"].as_u64().unwrap())
-                .sum::<u64>()
+        let plans = |search: &serde_json::Value, technique: &str| {
+            let mut planned = search["planned"].as_array().unwrap().iter();
+            planned.any(|branch| branch["technique"] == technique)
         };
         let before = search();
         let output = run_linux(&dir, &["resume", "lag", "--rounds=2"]);
         assert_exit(&output, 0, &[]);
         let after = search();
         assert_eq!(after["rounds"][0], before["rounds"][0]);
-        assert!(after["rounds"][1].is_object() && forks(&after) > forks(&before));
+        assert!(after["rounds"][1].is_object() && plans(&before, "lag"));
+        assert!(plans(&after, "dense") && !plans(&after, "lag"));
     }
 }
 

@@ -127,53 +127,6 @@ fn a_finding_spells_out_the_environment_that_it_needs() {
     );
 }
 
-/// A program that makes the same call all the time, and writes `word` for 20 ms after it logs a line.
-fn logger(word: &str, explore: &str, seed: u64) -> Project {
-    let script = format!(
-        "put() {{ for i in $(seq $2); do echo $1 1<>/state; read -t 0.005 <>/pipe; done; }}; \
-         grep busy /state; mkfifo /pipe; put idle 200; echo compacting $$; put {word} 4; put idle 9999"
-    );
-    Project::new(&format!(
-        r#"scenario "logger" schema=1 {{
-    kernel "tiny"
-    guest "logger" {{ packages "busybox"; command "busybox" "sh" "-c" "{script}" }}
-    node "n1" {{ guest "logger"; memory "64MiB" }}
-    faults {{ random rate="1/1000h" from="process-kill" for="10ms" optional=#true; quiet "400ms" }}
-    properties {{ never "interrupted" console="/^busy/" }}
-    ready after="500ms" seed=1
-    run duration="3s" seed={seed}
-    explore rounds=10 branches=2 {explore}
-}}"#
-    ))
-}
-
-#[test]
-#[ignore = "takes over 10 CPU seconds"]
-fn a_log_line_directs_faults_to_a_short_phase_that_has_no_call_site_of_its_own() {
-    // The call that stands for a transition is drawn, so a single seed may miss the phase.
-    let lucky_seeds = |technique: &str| {
-        let explore = format!("techniques={technique} minimize=#false");
-        Vec::from_iter((1..=6).filter(|seed| {
-            let result = logger("busy", &explore, *seed).run(&[]);
-            result.report()["verdict"] == "fail"
-        }))
-    };
-    let (seeds, control) = (lucky_seeds("transitions"), lucky_seeds("call-sites"));
-    assert!(
-        seeds.len() >= 4 && control.len() <= 2,
-        "{seeds:?}, {control:?}"
-    );
-    let finding = race(
-        &logger("busy", "techniques=transitions", seeds[0]),
-        "never: interrupted",
-    );
-    assert_eq!(finding.matches("{ process-kill").count(), 1, "{finding}");
-    logger("safe", "techniques=transitions", 1)
-        .run(&[])
-        .exits(PASSED)
-        .prints(" transitions; ");
-}
-
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
 fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {

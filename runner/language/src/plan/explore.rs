@@ -42,7 +42,7 @@ pub enum SearchTechnique {
     CallSites,
     /// Enumerates the states that a power loss during a flush can leave.
     CrashStates,
-    /// Injects faults just after the changes of state that logs, events and histories reveal.
+    /// Another name for `call-sites`.
     Transitions,
     /// Holds or kills a thread at a coverage edge, mostly one that only faults reach.
     Edges,
@@ -52,7 +52,7 @@ pub enum SearchTechnique {
     Calm,
     /// Runs seeds with many aimed faults, each as soon as the system has recovered from the last.
     Dense,
-    /// Starts dense timelines from states in which one server is far behind.
+    /// Another name for `dense`.
     Lag,
     /// Tries each class of faults alone, and then at each moment of the reactions that it has seen.
     Trials,
@@ -74,6 +74,16 @@ impl SearchTechnique {
         Self::Lag,
         Self::Trials,
     ];
+
+    /// The technique that this name selects.
+    #[must_use]
+    pub const fn selected(self) -> Self {
+        match self {
+            Self::Transitions => Self::CallSites,
+            Self::Lag => Self::Dense,
+            other => other,
+        }
+    }
 
     /// The name in scenarios and reports.
     #[must_use]

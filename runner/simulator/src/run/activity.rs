@@ -8,15 +8,6 @@ const BUCKETS: usize = 509;
 /// Structured logs spend about half of these on their preamble.
 const TEMPLATE_WORDS: usize = 14;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RareActivity {
-    /// The virtual time since power-on.
-    pub at_ns: u64,
-    /// The node whose state changed, or `None` if a client noticed a change in any of them.
-    pub node: Option<usize>,
-    pub class: u64,
-}
-
 /// When each class of activity was last seen on each node.
 #[derive(Debug, Clone)]
 pub(super) struct ActivityClock([u64; BUCKETS]);
@@ -28,12 +19,12 @@ impl Default for ActivityClock {
 }
 
 impl ActivityClock {
-    /// Records activity, and returns it if it is rare.
-    pub fn record(&mut self, at_ns: u64, node: Option<usize>, text: &str) -> Option<RareActivity> {
+    /// Records activity of a node or of the clients, and returns its class if it is rare.
+    pub fn record(&mut self, at_ns: u64, node: Option<usize>, text: &str) -> Option<u64> {
         let class = template_hash(text);
         let bucket = mix(class, node.map_or(0, |node| node as u64 + 1)) % BUCKETS as u64;
         let last_ns = std::mem::replace(&mut self.0[bucket as usize], at_ns);
-        (at_ns.saturating_sub(last_ns) > RARE_NS).then_some(RareActivity { at_ns, node, class })
+        (at_ns.saturating_sub(last_ns) > RARE_NS).then_some(class)
     }
 }
 
@@ -61,8 +52,7 @@ mod tests {
     #[test]
     fn a_line_is_rare_if_its_node_has_not_printed_its_template_for_a_while() {
         let mut clock = ActivityClock::default();
-        let mut class =
-            |ms: u64, node, text| Some(clock.record(ms * 1_000_000, Some(node), text)?.class);
+        let mut class = |ms: u64, node, text| clock.record(ms * 1_000_000, Some(node), text);
         let leader = class(1000, 0, "12:00:01 8e9e05c5 became leader at term 2").unwrap();
         assert_eq!(
             class(1050, 0, "12:00:02 fd42237b became leader at term 13"),

@@ -338,10 +338,6 @@ impl<'a> BranchRunner<'a> {
                 rests.follow(simulation)?;
             }
             if let Some(sites) = &mut self.sites {
-                let activity = simulation.controller.rare_activity.take();
-                for rare in activity.into_iter().flatten() {
-                    sites.add_activity(rare);
-                }
                 let survey = simulation.controller.survey();
                 for call in simulation.world.take_observed_calls() {
                     if let Some(survey) = &survey {
@@ -560,7 +556,7 @@ fn mark_trial(simulation: &Simulation<'_>, before: u64, marks: &mut Vec<u64>) {
     }
 }
 
-/// Collects calls and rare activity in the next window if the branch `lists_sites`, and faults may follow.
+/// Collects calls in the next window if the branch `lists_sites`, and faults may follow.
 fn observe_next_window(simulation: &mut Simulation<'_>, lists_sites: bool) {
     let Simulation {
         world, controller, ..
@@ -568,7 +564,6 @@ fn observe_next_window(simulation: &mut Simulation<'_>, lists_sites: bool) {
     let observes = lists_sites && controller.since_ready() < controller.executor().quiet_from_ns();
     world.observe_calls(observes);
     world.observe_optional_calls(!controller.plan.faults.exhaustive.is_empty());
-    controller.rare_activity = observes.then(Vec::new);
 }
 
 /// The number of the next decision of each stream, by stream name.

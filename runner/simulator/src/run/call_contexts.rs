@@ -108,7 +108,7 @@ impl ContextTracker {
         };
         let count = self
             .counts
-            .entry(visit_key(event, None, Some(first)))
+            .entry(visit_key(event, Some(first)))
             .or_default();
         *count = count.saturating_add(1);
         let (class, detail) = match stage.error {

@@ -1,7 +1,4 @@
-//! The call sites and transitions that a branch reached, each with one call that a search can probe.
-//!
-//! A node's state is its last burst of [rare activity](super::activity), and a transition is a pair of
-//! consecutive states.
+//! The call sites that a branch reached, each with one call that a search can probe.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +6,7 @@ use std::io;
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
-use super::activity::{RareActivity, mix};
+use super::activity::mix;
 use super::call_contexts::{CallContext, ContextClass, ContextTracker};
 use super::exhaustive_probe::ReadId;
 use crate::plan::Plan;
@@ -18,8 +15,6 @@ use chaosrun_policies::released::TimelineSurvey;
 
 /// The limit on the sites of one branch. Guests can have any number.
 pub const MAX_SITES: usize = 2_000;
-/// A transition's call is one of this many after it.
-const MAX_CALLS_LATER: u64 = 16;
 
 /// One occurrence of a call site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +25,6 @@ pub struct SiteVisit {
     pub probes: u64,
     /// How often the branch reached the site.
     pub count: u64,
-    /// The hash of the transition that the call follows, if the visit stands for that instead of the site.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transition: Option<u32>,
     /// Whether the call's file is outside the node's mounted disks, where durable state is expected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_peripheral: bool,
@@ -42,9 +34,9 @@ pub struct SiteVisit {
 }
 
 impl SiteVisit {
-    /// Identifies the site, together with its transition and context.
+    /// Identifies the site, together with its context.
     pub fn key(&self) -> u64 {
-        visit_key(&self.event, self.transition, self.context)
+        visit_key(&self.event, self.context)
     }
 
     /// Whether the site is a coverage edge rather than a call.
@@ -67,15 +59,8 @@ impl SiteVisit {
     }
 }
 
-/// Identifies a transition, or a site and phase. Flushes of different sizes count as different sites.
-pub(super) fn visit_key(
-    event: &CallEvent,
-    transition: Option<u32>,
-    context: Option<CallContext>,
-) -> u64 {
-    if let Some(transition) = transition {
-        return 1 << 48 | u64::from(transition);
-    }
+/// Identifies a site and phase. Flushes of different sizes count as different sites.
+pub(super) fn visit_key(event: &CallEvent, context: Option<CallContext>) -> u64 {
     let phase = chaosrun_policies::phase_number(event.phase);
     let size = match event.unflushed_pages {
         // An exhaustive search pays for each size, and tries several flushes of one.
@@ -106,77 +91,18 @@ fn is_peripheral(plan: &Plan, event: &CallEvent) -> bool {
             .is_some_and(|file| mounts.all(|mount| !file.starts_with(mount)))
 }
 
-/// The inferred state of one node.
-#[derive(Debug, Default)]
-struct InferredState {
-    /// The class of the last activity of the previous burst.
-    previous: u64,
-    /// The last activity of the burst in progress, which the next call ends.
-    burst: Option<RareActivity>,
-    /// The last transition, and the number of calls to skip before it is sampled.
-    pending: Option<(u32, u64)>,
-}
-
-impl InferredState {
-    /// Reports a call, and returns the transition that it is to stand for.
-    fn on_call(&mut self, at_ns: u64) -> Option<u32> {
-        let mut overtaken = None;
-        if let Some(rare) = self.burst.take_if(|rare| rare.at_ns <= at_ns) {
-            let transition = mix(
-                std::mem::replace(&mut self.previous, rare.class),
-                rare.class,
-            );
-            let luck = mix(transition, at_ns) >> 32;
-            let skip = (luck % MAX_CALLS_LATER) >> (luck >> 30);
-            overtaken = self.pending.replace(((transition >> 32) as u32, skip));
-        }
-        let due = overtaken.or_else(|| self.pending.take_if(|(_, skip)| *skip == 0));
-        if let Some((_, skip)) = &mut self.pending {
-            *skip = skip.saturating_sub(1);
-        }
-        due.map(|(transition, _)| transition)
-    }
-}
-
-/// Samples one occurrence of each site and transition uniformly.
+/// Samples one occurrence of each site uniformly.
 #[derive(Debug, Default)]
 pub(super) struct SiteSampler {
-    /// The visits and their ranks by key, for sites and for transitions.
-    visits: [BTreeMap<u64, (u64, SiteVisit)>; 2],
-    states: BTreeMap<Option<usize>, InferredState>,
+    /// The visits and their ranks by key.
+    visits: BTreeMap<u64, (u64, SiteVisit)>,
     contexts: ContextTracker,
     /// The reads whose context awaits their result, by node.
     pending_reads: BTreeMap<(usize, ReadId), SiteVisit>,
 }
 
 impl SiteSampler {
-    pub fn add_activity(&mut self, rare: RareActivity) {
-        self.states.entry(rare.node).or_default().burst = Some(rare);
-    }
-
     pub fn add(&mut self, event: &CallEvent, plan: &Plan, survey: &TimelineSurvey<'_, '_>) {
-        self.sample(event, None, plan, survey);
-        if !plan.faults.exhaustive.is_empty()
-            || matches!(event.phase, CallPhase::Flush(_))
-            || event.call.kind == CallKind::Edge
-        {
-            return;
-        }
-        for node in [Some(event.node), None] {
-            let state = self.states.get_mut(&node);
-            if let Some(transition) = state.and_then(|state| state.on_call(event.time.as_nanos())) {
-                self.sample(event, Some(transition), plan, survey);
-            }
-        }
-    }
-
-    fn sample(
-        &mut self,
-        event: &CallEvent,
-        transition: Option<u32>,
-        plan: &Plan,
-        survey: &TimelineSurvey<'_, '_>,
-    ) {
         let context = self.contexts.next(event, plan, survey);
         let visit = || {
             let probes = survey.possible_probes(event);
@@ -184,13 +110,12 @@ impl SiteSampler {
                 event: event.clone(),
                 probes: context.map_or(probes, |context| probes.min(context.max_probes(event))),
                 count: 1,
-                transition,
-                is_peripheral: transition.is_none() && is_peripheral(plan, event),
+                is_peripheral: is_peripheral(plan, event),
                 context,
             })
         };
         if context.is_none() || event.call.kind != CallKind::Read {
-            self.offer(event, transition, context, visit);
+            self.offer(event, context, visit);
         } else if let Some(visit) = visit() {
             let read = (event.time.as_nanos(), event.call.site);
             self.pending_reads.insert((event.node, read), visit);
@@ -205,19 +130,18 @@ impl SiteSampler {
             self.contexts
                 .count_data_read(visit.event.call.site, context);
         }
-        self.offer(&visit.event, None, visit.context, || Some(visit.clone()));
+        self.offer(&visit.event, visit.context, || Some(visit.clone()));
     }
 
     /// Counts an occurrence, and keeps its `visit` if it ranks first so far.
     fn offer(
         &mut self,
         event: &CallEvent,
-        transition: Option<u32>,
         context: Option<CallContext>,
         visit: impl FnOnce() -> Option<SiteVisit>,
     ) {
-        let visits = &mut self.visits[usize::from(transition.is_some())];
-        let key = visit_key(event, transition, context);
+        let visits = &mut self.visits;
+        let key = visit_key(event, context);
         let is_full = visits.len() >= MAX_SITES;
         let rank = match context {
             // Most writes belong to the largest values, which cost the most to verify.
@@ -250,16 +174,9 @@ impl SiteSampler {
             self.finish_read(node, read, false);
         }
         let mut visits = Vec::new();
-        for (_, visit) in std::mem::take(self)
-            .visits
-            .into_iter()
-            .flat_map(BTreeMap::into_values)
-        {
+        for (_, visit) in std::mem::take(self).visits.into_values() {
             // A trap that is armed before a call also catches its return.
-            if visit.event.phase == CallPhase::Before
-                && visit.transition.is_none()
-                && visit.context.is_none()
-            {
+            if visit.event.phase == CallPhase::Before && visit.context.is_none() {
                 visits.push_mut(visit.clone()).event.phase = CallPhase::After;
             }
             visits.push(visit);

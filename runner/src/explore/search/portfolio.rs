@@ -11,9 +11,7 @@ use chaosrun_language::plan::model::{
 use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
-use chaosrun_policies::released::{
-    allows_dense_faults, allows_lag, least_downtime_ns, restarts_at_once,
-};
+use chaosrun_policies::released::{allows_dense_faults, least_downtime_ns, restarts_at_once};
 use chaosrun_protocol::{HIGHEST, LOWEST};
 use chaosrun_simulator::run::SiteVisit;
 use chaosrun_simulator::run::observed::ObservedState;
@@ -25,7 +23,7 @@ use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
-use super::stages::{ForkStage, LagRoots, StageId, StartStage};
+use super::stages::{ForkStage, StageId, StartStage};
 use super::trials::TrialTable;
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategySummary};
@@ -77,8 +75,6 @@ pub struct Portfolio {
     filters: Vec<SiteFilter>,
     #[serde(default)]
     pub(super) edges: EdgeTable,
-    #[serde(default, skip_serializing_if = "LagRoots::is_empty")]
-    pub(super) lag: LagRoots,
     #[serde(default, skip_serializing_if = "TrialTable::is_empty")]
     pub(super) trials: TrialTable,
     /// The next crash to try in the first start of each kind of server.
@@ -134,7 +130,6 @@ fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
         SearchTechnique::Edges => plan.allows(&vocab::AFTER_EDGE),
         SearchTechnique::FirstStart => plan.allows(&vocab::SCENARIO_START),
         SearchTechnique::Calm => plan.allows(&vocab::FORK_CALM),
-        SearchTechnique::Lag => allows_lag(plan) && ShortTimelines::for_plan(plan).is_some(),
         SearchTechnique::Dense => plan.allows(&vocab::FORK_DENSE) && allows_dense_faults(plan),
         SearchTechnique::Trials => {
             plan.allows(&vocab::FORK_TRIAL)
@@ -196,7 +191,7 @@ fn weight_of(
         explore.coverage,
         CoverageSource::Cpu | CoverageSource::Kernel
     );
-    let is_selected = explore.techniques.contains(&technique);
+    let is_selected = (explore.techniques.iter()).any(|it| it.selected() == technique);
     let is_stack = plan.is_tested_stack() && is_dense_main_stage(plan, explore);
     match technique {
         _ if !is_selected && !explore.techniques.is_empty() => 0,
@@ -208,10 +203,10 @@ fn weight_of(
         SearchTechnique::Corpus if has_faults(plan) => 4,
         SearchTechnique::Corpus => 8,
         _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
-        SearchTechnique::Trials if is_trials_main_stage(plan, explore) => 768,
+        SearchTechnique::Trials if is_trials_main_stage(plan, explore) => 1_536,
         SearchTechnique::Trials => 24 * u64::from(is_selected),
         SearchTechnique::Dense if is_dense_main_stage(plan, explore) => 96,
-        SearchTechnique::Lag => 24 * u64::from(is_selected || is_dense_main_stage(plan, explore)),
+        SearchTechnique::Lag | SearchTechnique::Transitions => 0,
         SearchTechnique::Dense => 24 * u64::from(is_selected || is_dense_default(plan, explore)),
         SearchTechnique::Sequences | SearchTechnique::CallSites | SearchTechnique::CrashStates
             if is_dense_main_stage(plan, explore) =>
@@ -230,8 +225,6 @@ fn weight_of(
         {
             24
         }
-        // The benchmark shows no gain over plain seeds.
-        SearchTechnique::Transitions => 2 * u64::from(is_selected),
         SearchTechnique::Calm => 12 * u64::from(is_selected || !plan.faults.actions.is_empty()),
         SearchTechnique::Edges => 2 * u64::from(counts_edges),
         SearchTechnique::FirstStart => 2 * u64::from(has_start_crashes),
@@ -397,13 +390,11 @@ impl Portfolio {
 
     /// The visits whose sites the search may probe.
     pub(super) fn wanted<'v>(&self, visits: &'v [SiteVisit]) -> Vec<&'v SiteVisit> {
-        let probes_transitions = self.uses(SearchTechnique::Transitions);
         let is_wanted = |visit: &&SiteVisit| {
             let call = &visit.event.call;
             let matches =
                 |it: &SiteFilter| it.matches(&call.program, call.file.as_deref(), call.port);
-            (probes_transitions || visit.transition.is_none())
-                && (self.filters.is_empty() || self.filters.iter().any(matches))
+            self.filters.is_empty() || self.filters.iter().any(matches)
         };
         visits.iter().filter(is_wanted).collect()
     }
@@ -496,7 +487,9 @@ impl Search {
     pub fn has_run(&self, technique: SearchTechnique) -> bool {
         match technique {
             SearchTechnique::Corpus => self.strategies.0.values().any(|stats| stats.branches > 0),
-            _ => self.portfolio.stats.contains_key(technique.name()),
+            _ => [technique, technique.selected()]
+                .iter()
+                .any(|it| self.portfolio.stats.contains_key(it.name())),
         }
     }
 
@@ -505,11 +498,6 @@ impl Search {
         self.portfolio
             .sites
             .summary(&self.tally.exercised.faults_at_sites)
-    }
-
-    /// The numbers of transitions that were tried and seen.
-    pub fn transitions(&self) -> (usize, usize) {
-        self.portfolio.sites.transitions()
     }
 
     /// The statistics of the corpus's strategies and of the other techniques, by name.
@@ -552,10 +540,14 @@ mod tests {
     }
 
     #[test]
-    fn transitions_are_probed_only_on_request() {
-        let probes = |rest| portfolio("", rest).uses(SearchTechnique::Transitions);
-        assert!(!probes("explore"));
-        assert!(probes("explore techniques=transitions"));
+    fn the_names_of_retired_techniques_select_their_equivalents() {
+        let shares = |name: &str| {
+            let rest = format!("workload set client=redis; explore techniques={name}");
+            portfolio("replicas 3", &rest).shares
+        };
+        assert_eq!(shares("transitions"), shares("call-sites"));
+        assert_eq!(shares("lag"), shares("dense"));
+        assert_ne!(shares("lag"), shares("transitions"));
     }
 
     #[test]

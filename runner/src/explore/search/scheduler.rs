@@ -71,6 +71,18 @@ impl StageScheduler {
                 charged: 0,
                 novelty_rate: 0,
             }));
+        self.merge_accounts();
+    }
+
+    /// Leaves one account for each stage. A release's checkpoint can have one for a retired stage, which now
+    /// stands for its equivalent.
+    pub fn merge_accounts(&mut self) {
+        for account in std::mem::take(&mut self.accounts) {
+            match (self.accounts.iter_mut()).find(|it| it.stage == account.stage) {
+                Some(first) => first.weight = first.weight.saturating_add(account.weight),
+                None => self.accounts.push(account),
+            }
+        }
     }
 
     pub const fn is_empty(&self) -> bool {
@@ -266,6 +278,17 @@ mod tests {
             }
         }
         (scheduler.accounts[0].branches + 5) / 10
+    }
+
+    #[test]
+    fn a_retired_stage_of_a_release_gives_its_weight_to_its_equivalent() {
+        let stages = r#"[
+            ["dense", 4], ["lag", 1], [{"probes": "transitions"}, 2], [{"probes": "call-sites"}, 1]
+        ]"#;
+        let mut scheduler = StageScheduler::default();
+        scheduler.open(serde_json::from_str::<Vec<(StageId, u64)>>(stages).unwrap());
+        let weights = scheduler.accounts.iter().map(|it| it.weight);
+        assert_eq!(Vec::from_iter(weights), [5, 3]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The call sites and transitions that a search has seen, and the choice of the next one to probe.
+//! The call sites that a search has seen, and the choice of the next one to probe.
 
 mod exhaustive;
 
@@ -23,8 +23,6 @@ use crate::explore::strategy::SEED_LIMIT;
 use crate::explore::tree::{SearchTree, TreeNodeId};
 
 const MAX_SITES: usize = 4_000;
-/// Transitions are admitted only below this size, because logs with random words yield endless ones.
-const MAX_WITH_TRANSITIONS: usize = 1_500;
 /// At this many sites of edges, those that have been tried make room.
 const MAX_EDGE_SITES: usize = 500;
 /// Observing edges slows a branch down, so it stops while this many are waiting for their first probe.
@@ -134,12 +132,7 @@ impl SiteEntry {
     }
 
     fn socket(&self) -> Option<SocketUse> {
-        let SiteVisit {
-            event, transition, ..
-        } = &self.visit;
-        if transition.is_some() {
-            return None;
-        }
+        let event = &self.visit.event;
         let port = event.call.port?;
         Some((port, event.call.kind, event.phase))
     }
@@ -156,10 +149,9 @@ impl SiteEntry {
 
     /// The technique that probes it.
     fn technique(&self) -> SearchTechnique {
-        match (self.visit.transition, self.visit.event.phase) {
+        match self.visit.event.phase {
             _ if self.visit.is_edge() => SearchTechnique::Edges,
-            (Some(_), _) => SearchTechnique::Transitions,
-            (_, CallPhase::Flush(_)) => SearchTechnique::CrashStates,
+            CallPhase::Flush(_) => SearchTechnique::CrashStates,
             _ => SearchTechnique::CallSites,
         }
     }
@@ -258,7 +250,7 @@ impl SiteTable {
     pub fn merge(&mut self, news: Vec<SiteNews>) -> u64 {
         let before = self.sites.len();
         for SiteNews(visit, attempts) in news {
-            if self.is_full_for(&visit) && !self.sites.contains_key(&visit.key()) {
+            if self.sites.len() >= MAX_SITES && !self.sites.contains_key(&visit.key()) {
                 continue;
             }
             let site = self
@@ -272,11 +264,7 @@ impl SiteTable {
         (self.sites.len() - before) as u64
     }
 
-    fn is_full_for(&self, visit: &SiteVisit) -> bool {
-        self.sites.len() >= visit.transition.map_or(MAX_SITES, |_| MAX_WITH_TRANSITIONS)
-    }
-
-    /// Records the sites of branch number `number`, and returns how many calls and transitions were new.
+    /// Records the sites of branch number `number`, and returns how many calls were new.
     pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[&SiteVisit]) -> u64 {
         if branch.probes >= MAX_DEPTH || visits.is_empty() {
             return 0;
@@ -287,7 +275,7 @@ impl SiteTable {
         }
         let mut new = 0;
         for &visit in visits {
-            let is_full = self.is_full_for(visit);
+            let is_full = self.sites.len() >= MAX_SITES;
             let is_known = |site: &SiteEntry| site.visit.event.call.site == visit.event.call.site;
             if visit
                 .context
@@ -322,6 +310,11 @@ impl SiteTable {
         let used: BTreeSet<u64> = self.sites.values().flat_map(SiteEntry::timelines).collect();
         self.timelines.retain(|number, _| used.contains(number));
         new
+    }
+
+    /// Drops the entries that the technique `transitions` of a release has left. Each repeats a call site.
+    pub fn drop_transitions(&mut self) {
+        self.sites.retain(|key, _| key >> 48 != 1);
     }
 
     fn edge_sites(&self) -> impl Iterator<Item = &SiteEntry> {
@@ -430,27 +423,12 @@ impl SiteTable {
             .copied()
     }
 
-    /// The numbers of transitions that were tried and seen.
-    pub fn transitions(&self) -> (usize, usize) {
-        let seen = self
-            .sites
-            .values()
-            .filter(|site| site.visit.transition.is_some());
-        (
-            seen.clone().filter(|site| site.attempts > 0).count(),
-            seen.count(),
-        )
-    }
-
     /// One row for each site, over all of its phases. `aimed` has the faults of dense timelines by site.
     pub fn summary(&self, aimed: &BTreeMap<String, u64>) -> Vec<CallSiteSummary> {
         let mut rows: BTreeMap<u32, CallSiteSummary> = BTreeMap::new();
         for SiteEntry {
             visit, attempts, ..
-        } in self
-            .sites
-            .values()
-            .filter(|site| site.visit.transition.is_none() && !site.visit.is_edge())
+        } in self.sites.values().filter(|site| !site.visit.is_edge())
         {
             let call = &visit.event.call;
             let row = rows.entry(call.site).or_insert_with(|| CallSiteSummary {

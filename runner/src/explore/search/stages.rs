@@ -2,7 +2,6 @@
 
 mod dense;
 mod forks;
-mod lag;
 mod probes;
 mod seeds;
 mod starts;
@@ -16,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::{PlannedBranch, Search};
 pub(super) use dense::MAX_EXTENSION_NS;
 pub(super) use forks::{ForkStage, LongRun};
-pub(super) use lag::LagRoots;
 use probes::ProbeStage;
 pub(super) use seeds::SeedStage;
 pub(super) use starts::StartStage;
@@ -63,8 +61,8 @@ pub(super) enum StageId {
     Probes(ProbeStage),
     Forks(ForkStage),
     Starts(StartStage),
+    #[serde(alias = "lag")]
     Dense,
-    Lag,
     Trials,
 }
 
@@ -76,13 +74,13 @@ impl StageId {
             Some(SearchTechnique::Environment) => Self::Seeds(SeedStage::Environment),
             Some(SearchTechnique::Sequences) => Self::Seeds(SeedStage::Sequences),
             Some(SearchTechnique::Calm) => Self::Seeds(SeedStage::Calm),
-            Some(SearchTechnique::CallSites) => Self::Probes(ProbeStage::CallSites),
+            Some(SearchTechnique::CallSites | SearchTechnique::Transitions) => {
+                Self::Probes(ProbeStage::CallSites)
+            }
             Some(SearchTechnique::CrashStates) => Self::Probes(ProbeStage::CrashStates),
-            Some(SearchTechnique::Transitions) => Self::Probes(ProbeStage::Transitions),
             Some(SearchTechnique::Edges) => Self::Probes(ProbeStage::Edges),
             Some(SearchTechnique::FirstStart) => Self::Starts(StartStage::Crash),
-            Some(SearchTechnique::Dense) => Self::Dense,
-            Some(SearchTechnique::Lag) => Self::Lag,
+            Some(SearchTechnique::Dense | SearchTechnique::Lag) => Self::Dense,
             Some(SearchTechnique::Trials) => Self::Trials,
             Some(SearchTechnique::Corpus) => return None,
         })
@@ -95,7 +93,6 @@ impl StageId {
             Self::Forks(stage) => stage,
             Self::Starts(stage) => stage,
             Self::Dense => &DenseStage,
-            Self::Lag => &lag::LagStage,
             Self::Trials => &trials::TrialStage,
         }
     }

@@ -24,8 +24,8 @@ pub static LOG: SectionDef = SectionDef {
 
 static SITES: SectionDef = SectionDef {
     name: "sites",
-    doc: "Restricts the faults that a search aims at [call sites](design/search.md#call-sites), flushes and \
-     transitions. A call must match all keys of one `sites` block.",
+    doc: "Restricts the faults that a search aims at [call sites](design/search.md#call-sites) and flushes. \
+     A call must match all keys of one `sites` block.",
     args: &[],
     variadic: false,
     groups: &[CALL],

@@ -19,7 +19,7 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEv
 use self::early_end::EarlyEnd;
 use self::overtime::Overtime;
 use self::start_crash::StartCrashStage;
-use super::activity::{ActivityClock, RareActivity};
+use super::activity::ActivityClock;
 use super::costs::NodeWork;
 use super::failure::ObservedFailure;
 use super::logs::console::ConsoleReader;
@@ -99,8 +99,6 @@ pub(super) struct RunController<'a> {
     /// The peaks of its values, while a branch runs.
     pub peaks: Option<PeakTracker>,
     activity_clock: ActivityClock,
-    /// The rare activity since it was last taken, while a branch collects call sites.
-    pub rare_activity: Option<Vec<RareActivity>>,
     log_patterns: LogPatterns,
     /// Whether console output and guest events are stored for the report.
     keeps_logs: bool,
@@ -162,7 +160,6 @@ impl<'a> RunController<'a> {
             keeps_logs: true,
             peaks: None,
             activity_clock: ActivityClock::default(),
-            rare_activity: None,
         }
     }
 

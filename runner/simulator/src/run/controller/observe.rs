@@ -152,12 +152,8 @@ impl RunController<'_> {
 
     /// Handles a console line, the name of an event or published value, or the outcome of an operation.
     fn on_activity(&mut self, time: u64, node: Option<usize>, text: &str) {
-        let rare = self.activity_clock.record(time, node, text);
-        if let Some(list) = &mut self.rare_activity {
-            list.extend(rare);
-        }
+        let rare_class = self.activity_clock.record(time, node, text);
         if let Some(node) = node {
-            let rare_class = rare.map(|rare| rare.class);
             self.tell_policies(
                 self.now_ns,
                 node,

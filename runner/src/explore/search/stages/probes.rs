@@ -21,9 +21,9 @@ const FULL_PROBE_ODDS: u64 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(in crate::explore::search) enum ProbeStage {
+    #[serde(alias = "transitions")]
     CallSites,
     CrashStates,
-    Transitions,
     Edges,
 }
 
@@ -56,7 +56,6 @@ impl ProbeStage {
         match self {
             Self::CallSites => SearchTechnique::CallSites,
             Self::CrashStates => SearchTechnique::CrashStates,
-            Self::Transitions => SearchTechnique::Transitions,
             Self::Edges => SearchTechnique::Edges,
         }
     }
