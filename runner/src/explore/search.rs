@@ -330,7 +330,7 @@ impl Search {
         } else {
             &[]
         });
-        let new_moments = self.admit_trial(&branch, result);
+        let new_moments = self.admit_trial(&branch, result, is_usable);
         let new_sites = self.portfolio.sites.record(self.branches, &branch, &sites) + new_moments;
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();
@@ -494,6 +494,7 @@ impl Search {
         let planned = self.planned.iter().map(|branch| branch.from);
         candidates
             .chain(self.portfolio.sites.node_ids())
+            .chain(self.portfolio.trials.prefixes.node_ids())
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

@@ -140,6 +140,44 @@ fn a_rare_step_interrupts_the_reaction_to_another_and_the_moment_is_recorded() {
 }
 
 #[test]
+fn an_interruption_that_is_alone_keeps_others_out_of_its_reaction() {
+    let struck = |is_alone| {
+        let at_line = |template| TrialStep {
+            aim: TrialAim::Line(template),
+            is_rare: true,
+            is_alone,
+            ..single(TrialFault::CutLink)
+        };
+        let steps = [at_line(7), at_line(8), single(TrialFault::Wait)];
+        let trial = trial(&promising(""), 1, &steps, |injector, at| {
+            // The system stops serving at the first line.
+            if at < 1_010 * MS {
+                injector.executor.acknowledgements.on_success(at);
+            }
+            for (ms, node, template) in [(1_010, 2, 7), (1_310, 3, 8)] {
+                let (text, rare_class) = ("a line", Some(template << 32));
+                if at == ms * MS {
+                    injector.observe(Some(at), node, GuestOutput::Activity { text, rare_class });
+                }
+            }
+        });
+        trial.struck()
+    };
+    assert_eq!((struck(true), struck(false)), (vec![2, 0], vec![2, 0, 1]));
+}
+
+#[test]
+fn no_crash_follows_the_end_of_crashes() {
+    use TrialFault as F;
+    let steps = [F::EndOfCrashes, F::Isolate, F::KILL, F::PAUSE].map(single);
+    for seed in 0..20 {
+        let trial = trial(&promising(""), seed, &steps, serving_from(0));
+        assert_eq!(trial.struck(), [1, 3]);
+        assert!(trial.record.injected.iter().all(|it| !it.fault.is_crash()));
+    }
+}
+
+#[test]
 fn only_promised_classes_are_permitted_or_injected() {
     let least = promising("power-loss=#false");
     let most = promising(r#"clock-drift="10%" { disks "failing" "lost" }"#);
@@ -207,6 +245,7 @@ fn each_step_survives_its_stored_form() {
             let step = TrialStep {
                 is_rare,
                 is_alone: !is_rare,
+                max_skip: 7,
                 ..TrialStep::new(fault, 2, aim)
             };
             assert_eq!(TrialStep::try_from(<[u32; 4]>::from(step)), Ok(step));

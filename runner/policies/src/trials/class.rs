@@ -20,6 +20,8 @@ pub(super) const SURGE_WRITES: [u64; 4] = [64, 256, 1_024, 4_096];
 pub enum TrialFault {
     /// No fault, but time for the system's own work.
     Wait,
+    /// No fault, but the point from which a trial has no further crash.
+    EndOfCrashes,
     /// The end of the faults that are active.
     Heal,
     /// A partition between the node and all other servers.
@@ -77,7 +79,7 @@ impl TrialFault {
     /// A graceful restart of the programs.
     pub const RESTART: Self = Self::Kind(FaultKind::Process(ProcessKind::ProcessRestart));
 
-    const SHAPES: [Self; 14] = [
+    const SHAPES: [Self; 15] = [
         Self::Heal,
         Self::Isolate,
         Self::Mute,
@@ -92,6 +94,7 @@ impl TrialFault {
         Self::LateMessage,
         Self::Upgrade,
         Self::Wait,
+        Self::EndOfCrashes,
     ];
 
     /// All classes. A tape stores a class as its position here.
@@ -183,7 +186,7 @@ impl TrialFault {
             .get(&generator.target.from)
             .map_or(0, Vec::len);
         match self {
-            Self::Wait | Self::Heal | Self::Upgrade | Self::Action(_) => false,
+            Self::Wait | Self::EndOfCrashes | Self::Heal | Self::Upgrade | Self::Action(_) => false,
             Self::Isolate
             | Self::IsolatePeer
             | Self::LongestIsolation
@@ -223,7 +226,7 @@ impl TrialFault {
     /// The name in reports, given the names of the plan's actions.
     pub fn name(self, actions: &[String]) -> String {
         let name = match self {
-            Self::Wait => "no fault",
+            Self::Wait | Self::EndOfCrashes => "no fault",
             Self::Heal => "heal",
             Self::Isolate => "isolation",
             Self::Mute => "outbound partition",

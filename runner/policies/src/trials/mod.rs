@@ -7,6 +7,7 @@
 mod class;
 mod moments;
 mod pace;
+mod record;
 mod sequel;
 mod step;
 mod strike;
@@ -16,13 +17,13 @@ pub mod weights;
 use chaosrun_faults::{FaultExecutor, WARM_UP_NS, log_uniform_over};
 use chaosrun_language::plan::Plan;
 use chaosrun_vmm::trace::CallTrap;
-use serde::{Deserialize, Serialize};
 
 use crate::{CallWatch, FaultPolicy, GuestOutput, PolicyContext, PolicyEvent, Timers, Traps};
 pub use class::TrialFault;
 use moments::MomentRecorder;
-pub use moments::{MAX_MOMENTS, Moment, MomentKind, SeenMoment};
+pub use moments::{MAX_MOMENTS, Moment, MomentCounts, MomentKind, SeenMoment};
 use pace::{Pace, Readiness};
+pub use record::{InjectedStep, SurgeEnd, TrialRecord};
 use sequel::PendingSequel;
 pub use step::{TrialAim, TrialStep};
 use strike::HeldFault;
@@ -35,33 +36,12 @@ const TICK_NS: u64 = 20 * MS;
 const AIM_PATIENCE_NS: u64 = 200 * MS;
 /// The work that a line announces takes a while, so half of the faults at lines come this much later.
 const LINE_DELAY_NS: (u64, u64) = (MS, 256 * MS);
-/// The calls that a trap may let pass, at a routine site and at a rare one. One site often serves several
-/// messages or records in a row.
-const SKIPS: [&[u64]; 2] = [&[0, 0, 0, 1, 2, 3], &[0, 0, 0, 1]];
 /// No further step strikes while this many nodes are out.
 const MAX_OUTAGES: usize = 2;
+/// A surge of this many writes costs as much as a short trial.
+const LONG_SURGE_WRITES: u64 = 256;
 /// The most faults of a trial. Sequels can follow each other without end.
 pub const MAX_STRIKES: usize = 1_024;
-
-/// A fault that a trial has injected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InjectedStep {
-    /// Its class.
-    pub fault: TrialFault,
-    /// The index of its step, or `None` for a sequel.
-    pub step: Option<usize>,
-}
-
-/// What a search learns from a trial.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrialRecord {
-    /// The moments that came.
-    pub moments: Vec<SeenMoment>,
-    /// The faults, in order.
-    pub injected: Vec<InjectedStep>,
-    /// The number of [intervals](SeenMoment::intervals) with some time without faults.
-    pub calm_intervals: u32,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TrialTimer {
@@ -87,9 +67,14 @@ pub struct TrialPolicy {
     /// The step for which each trap waits, and the steps that wait for lines.
     traps: Traps<usize>,
     lines: Vec<usize>,
-    /// The steps whose traps are disarmed while too many nodes are out.
+    /// The steps whose traps are disarmed [for now](Self::is_suspended).
     suspended: Vec<usize>,
+    /// Whether the waiting steps leave the system alone until the next turn.
+    is_sheltered: bool,
+    /// Whether the time for crashes is over.
+    is_in_tail: bool,
     pace: Pace,
+    surge: Option<SurgeEnd>,
     sequel: Option<PendingSequel>,
     /// The node whose disks have been replaced. The budget allows no second one.
     replaced: Option<usize>,
@@ -157,6 +142,7 @@ impl TrialPolicy {
             moments: self.recorder.moments(),
             injected: self.injected.clone(),
             calm_intervals: self.recorder.calm.count,
+            surge: self.surge,
         }
     }
 
@@ -166,15 +152,13 @@ impl TrialPolicy {
         self.is_on = false;
     }
 
-    /// Takes up the tape's steps.
+    /// Takes up the tape's steps. The faults of an earlier trial go on.
     fn begin(&mut self, cx: &mut PolicyContext<'_, '_>) {
         self.stop(cx);
+        let earlier = std::mem::take(self);
         let (plan, numbers) = (cx.plan, &cx.schedule.random.tape.hints.trial);
         let steps = numbers.iter().flat_map(|it| TrialStep::try_from(*it));
-        *self = Self {
-            steps: steps.filter(|it| it.node < plan.nodes.len()).collect(),
-            ..Self::default()
-        };
+        self.steps = steps.filter(|it| it.node < plan.nodes.len()).collect();
         if self.steps.is_empty() {
             return;
         }
@@ -185,10 +169,18 @@ impl TrialPolicy {
                 .filter(|_| plan.is_server(node))
         };
         self.recorder.first_replicas = (0..plan.nodes.len()).map(first_replica).collect();
-        self.pace = Pace::new(cx.now);
-        self.timers
-            .set(cx.now + WARM_UP_NS + TICK_NS, TrialTimer::Tick, cx.executor);
         cx.schedule_role_tick(cx.now);
+        let first_ns = cx.now + TICK_NS + WARM_UP_NS * u64::from(earlier.steps.is_empty());
+        self.timers.set(first_ns, TrialTimer::Tick, cx.executor);
+        if earlier.steps.is_empty() {
+            return self.pace = Pace::new(cx.now);
+        }
+        (self.pace, self.replaced) = (earlier.pace, earlier.replaced);
+        self.recorder.cause = earlier.recorder.cause;
+        self.arm_rare_steps(cx);
+        if let Some(surge) = self.pace.surge().cloned() {
+            self.draw_sequel(&surge, false, cx);
+        }
     }
 
     fn follow(&mut self, node: usize, output: GuestOutput<'_>, cx: &mut PolicyContext<'_, '_>) {
@@ -210,7 +202,7 @@ impl TrialPolicy {
             return;
         }
         self.recorder.record(node, MomentKind::Line, template, cx);
-        if self.pace.outages(cx) >= MAX_OUTAGES {
+        if self.is_suspended(cx) {
             return;
         }
         let first_replica = self.recorder.first_replicas[node];
@@ -233,7 +225,18 @@ impl TrialPolicy {
     fn tick(&mut self, cx: &mut PolicyContext<'_, '_>) {
         self.timers
             .set(cx.now + TICK_NS, TrialTimer::Tick, cx.executor);
+        let surge = self.pace.surge().map(|it| it.fault);
         let readiness = self.pace.advance(self.sequel.is_some(), cx);
+        if let Some(fault) = surge.filter(|it| it.surge_writes() >= Some(LONG_SURGE_WRITES))
+            && self.pace.surge().is_none()
+        {
+            let (at_ns, faults) = (cx.now - TICK_NS, self.injected.len());
+            self.surge = Some(SurgeEnd {
+                fault,
+                at_ns,
+                faults,
+            });
+        }
         self.time_sequel(cx);
         self.follow_outages(cx);
         match (self.aiming, readiness) {
@@ -255,11 +258,15 @@ impl TrialPolicy {
         }
     }
 
-    /// Keeps the waiting steps for later while too many nodes are out. The system then does nothing that a
-    /// further fault could interrupt.
+    /// Whether the waiting steps are kept for later. While too many nodes are out, the system does nothing
+    /// that a further fault could interrupt.
+    fn is_suspended(&self, cx: &PolicyContext<'_, '_>) -> bool {
+        self.is_sheltered || self.pace.outages(cx) >= MAX_OUTAGES
+    }
+
     fn follow_outages(&mut self, cx: &mut PolicyContext<'_, '_>) {
         self.recorder.set_calm(cx.now, self.pace.is_calm());
-        if self.pace.outages(cx) < MAX_OUTAGES {
+        if !self.is_suspended(cx) {
             for index in std::mem::take(&mut self.suspended) {
                 self.arm(index, true, cx);
             }
@@ -292,33 +299,51 @@ impl TrialPolicy {
         }
         let mut trap = CallTrap::default();
         (trap.site, trap.phase) = (Some(site), phase);
-        let skips = SKIPS[usize::from(step.is_rare)];
-        trap.skip = skips[cx.stream(STREAM).below(skips.len() as u64) as usize];
+        // The first call of a row gets a double share, because it comes most surely.
+        let drawn = cx.stream(STREAM).below(u64::from(step.max_skip) + 2);
+        trap.skip = drawn.saturating_sub(1);
         self.traps.arm(&nodes, trap, index, cx.executor);
+    }
+
+    /// Lets the next steps wait for their moments, as long as those are rare.
+    fn arm_rare_steps(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        while let Some(step) = self.steps.get(self.next).filter(|it| it.is_rare) {
+            match step.aim {
+                TrialAim::Line(_) => self.lines.push(self.next),
+                TrialAim::Call(..) => self.arm(self.next, true, cx),
+                TrialAim::Leader | TrialAim::Follower => return,
+            }
+            self.next += 1;
+        }
     }
 
     /// Begins the next steps up to one that is not rare, or else the quiet period.
     fn take_turn(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        while let Some(&step) = self.steps.get(self.next) {
-            let index = self.next;
-            self.next += 1;
-            match step.aim {
-                TrialAim::Call(..) => self.arm(index, step.is_rare, cx),
-                TrialAim::Line(_) => self.lines.push(index),
-                TrialAim::Leader | TrialAim::Follower => {
-                    if let Some(node) = cx.draw_in_role(step) {
-                        self.strike_step(index, node, cx);
-                    }
-                    return;
+        self.is_sheltered = false;
+        self.arm_rare_steps(cx);
+        let index = self.next;
+        let Some(&step) = self.steps.get(index) else {
+            if self.pace.finish() {
+                cx.move_quiet_period(cx.now + 1);
+            }
+            return;
+        };
+        self.next += 1;
+        if step.fault == TrialFault::EndOfCrashes {
+            self.is_in_tail = true;
+            return self.take_turn(cx);
+        }
+        match step.aim {
+            TrialAim::Call(..) => self.arm(index, false, cx),
+            TrialAim::Line(_) => self.lines.push(index),
+            TrialAim::Leader | TrialAim::Follower => {
+                if let Some(node) = cx.draw_in_role(step) {
+                    self.strike_step(index, node, cx);
                 }
-            }
-            if !step.is_rare {
-                return self.aiming = Some((index, cx.now));
+                return;
             }
         }
-        if self.pace.finish() {
-            cx.move_quiet_period(cx.now + 1);
-        }
+        self.aiming = Some((index, cx.now));
     }
 
     fn strike_step(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
@@ -336,7 +361,8 @@ impl TrialPolicy {
     ) {
         let node = match fault {
             _ if self.injected.len() >= MAX_STRIKES => None,
-            TrialFault::IsolatePeer | TrialFault::KillPeer => cx.draw_peer(fault, node),
+            _ if fault.is_crash() && self.is_in_tail => None,
+            TrialFault::IsolatePeer | TrialFault::KillPeer => self.draw_peer(fault, node, cx),
             TrialFault::NODE_KILL if cx.plan.faults.budget.disks == Some(1) => {
                 self.replaced.or(Some(node))
             }
@@ -364,9 +390,12 @@ impl TrialPolicy {
         if started.is_none() && cx.plan.faults.budget.nodes.is_some() && self.pace.end_all(cx) {
             started = strike::strike(fault, node, cx);
         }
-        let Some(strike) = started else { return };
+        let Some(mut strike) = started else { return };
         self.injected.push(InjectedStep { fault, step });
-        self.recorder.cause = Some(fault).filter(|it| *it != TrialFault::Wait);
+        let is_turn = step.is_some_and(|it| !self.steps[it].is_rare);
+        if is_turn || self.recorder.cause.is_none() {
+            self.recorder.cause = Some(fault).filter(|it| *it != TrialFault::Wait);
+        }
         self.replaced = self
             .replaced
             .or((fault == TrialFault::NODE_KILL).then_some(node));
@@ -375,6 +404,11 @@ impl TrialPolicy {
             |it| self.steps[it].is_alone,
         );
         self.draw_sequel(&strike, is_alone, cx);
+        // Damage shows only if the disturbed work gets to its end, which a third fault could prevent.
+        let is_pair = !is_turn || self.sequel.is_some() && fault != TrialFault::Wait;
+        if is_alone && is_pair {
+            (self.is_sheltered, strike.is_background) = (true, false);
+        }
         self.pace.add(strike);
         self.follow_outages(cx);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_faults::mounted_disk;
+use chaosrun_faults::{mounted_disk, peer_of};
 use chaosrun_language::plan::Plan;
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::{MS, TrialFault};
 use crate::PolicyContext;
 
-/// Guests can have any number of sites and log lines.
-pub const MAX_MOMENTS: usize = 1_024;
+/// The limit for each kind, so that endless log lines or messages do not crowd out the others.
+const MAX_OF_KIND: usize = 384;
+/// The limit for all kinds.
+pub const MAX_MOMENTS: usize = MAX_OF_KIND * (MomentKind::Line as usize + 1);
 const INTERVAL_NS: u64 = 250 * MS;
+/// A pause of this length ends a row.
+const ROW_GAP_NS: u64 = 200 * MS;
 const DNS_PORT: u16 = 53;
 
 /// What a server is doing at a moment.
@@ -38,13 +42,14 @@ pub enum MomentKind {
 }
 
 impl MomentKind {
-    fn of(event: &CallEvent, plan: &Plan) -> Option<Self> {
+    fn of(event: &CallEvent, plan: &Plan, is_between_servers: bool) -> Option<Self> {
         let call = &event.call;
         let on_disk = |kind| mounted_disk(plan, event).map(|_| kind);
         match (call.kind, event.phase) {
             _ if call.port == Some(DNS_PORT) => None,
             (_, CallPhase::Flush(1)) => Some(Self::Flush),
             (_, CallPhase::Flush(_)) => None,
+            (CallKind::Send, _) if is_between_servers => Some(Self::Send),
             (CallKind::Send, _) => call.port.map(|port| {
                 let mut servers = plan.workloads().flat_map(|workload| &workload.servers);
                 match !call.is_on_client_socket() && servers.any(|server| server.port == port) {
@@ -58,6 +63,20 @@ impl MomentKind {
             (kind, _) if kind.is_sync() => on_disk(Self::Sync),
             _ => None,
         }
+    }
+}
+
+/// The number of known moments of each kind.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MomentCounts(BTreeMap<MomentKind, usize>);
+
+impl MomentCounts {
+    /// Counts a new moment, and returns whether there is room for it.
+    pub fn admit(&mut self, kind: MomentKind) -> bool {
+        let count = self.0.entry(kind).or_default();
+        let has_room = *count < MAX_OF_KIND;
+        *count += usize::from(has_room);
+        has_room
     }
 }
 
@@ -85,6 +104,10 @@ pub struct SeenMoment {
     pub intervals: u32,
     /// The same for the times without faults.
     pub calm_intervals: u32,
+    /// How often it came.
+    pub occurrences: u32,
+    /// The rows that those form. A row is on one node, and has no long pause.
+    pub rows: u32,
 }
 
 /// The number of intervals in which something has happened.
@@ -106,27 +129,38 @@ pub(super) struct MomentRecorder {
     /// The first replica of each server.
     pub first_replicas: Vec<Option<usize>>,
     pub cause: Option<TrialFault>,
+    /// The server with which each has last exchanged a message.
+    pub last_peers: BTreeMap<usize, usize>,
     is_calm: bool,
     /// The intervals with some time without faults.
     pub calm: IntervalCount,
     /// Each moment as it first came, with its intervals and the calm ones among them.
     seen: BTreeMap<Moment, (SeenMoment, [IntervalCount; 2])>,
+    counts: MomentCounts,
+    /// When each node has last had each moment.
+    last_ns: BTreeMap<(usize, Moment), u64>,
 }
 
 impl MomentRecorder {
     pub fn on_call(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) {
-        if let Some(kind) = MomentKind::of(event, cx.plan) {
+        let peer = peer_of(cx.plan, event).filter(|peer| cx.plan.is_server(*peer));
+        self.last_peers.extend(peer.map(|peer| (event.node, peer)));
+        if let Some(kind) = MomentKind::of(event, cx.plan, peer.is_some()) {
             self.record(event.node, kind, event.call.site, cx);
         }
     }
 
     pub fn record(&mut self, node: usize, kind: MomentKind, id: u32, cx: &PolicyContext<'_, '_>) {
         let is_in_start = !cx.executor.nodes().is_serving(node);
-        let Some(&Some(node)) = self.first_replicas.get(node) else {
+        let Some(&Some(first_replica)) = self.first_replicas.get(node) else {
             return;
         };
-        let moment = Moment { node, kind, id };
-        if self.seen.len() >= MAX_MOMENTS && !self.seen.contains_key(&moment) {
+        let moment = Moment {
+            node: first_replica,
+            kind,
+            id,
+        };
+        if !self.seen.contains_key(&moment) && !self.counts.admit(kind) {
             return;
         }
         let first = SeenMoment {
@@ -135,11 +169,16 @@ impl MomentRecorder {
             is_in_start,
             intervals: 0,
             calm_intervals: 0,
+            occurrences: 0,
+            rows: 0,
         };
-        let (_, [all, calm]) = self
+        let (seen, [all, calm]) = self
             .seen
             .entry(moment)
             .or_insert((first, Default::default()));
+        let last_ns = self.last_ns.insert((node, moment), cx.now);
+        seen.occurrences = seen.occurrences.saturating_add(1);
+        seen.rows += u32::from(last_ns.is_none_or(|ns| cx.now >= ns + ROW_GAP_NS));
         all.add(cx.now);
         if self.is_calm {
             calm.add(cx.now);

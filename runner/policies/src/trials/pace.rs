@@ -73,6 +73,11 @@ impl Pace {
         (0..cx.plan.nodes.len()).filter(is_out).count()
     }
 
+    /// The surge that is in progress.
+    pub fn surge(&self) -> Option<&HeldFault> {
+        (self.held.iter()).find(|it| it.fault.surge_writes().is_some())
+    }
+
     pub fn has_fault_from(&self, began_ns: u64) -> bool {
         self.held.iter().any(|it| it.began_ns == began_ns)
     }

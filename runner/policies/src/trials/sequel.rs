@@ -34,22 +34,29 @@ pub(super) struct PendingSequel {
 }
 
 impl TrialPolicy {
-    /// Draws the sequel of a fault that has just started, unless an earlier one is still to come.
+    /// Draws the sequel of a fault that has just started. An earlier one that is still to come goes first,
+    /// unless this fault is at a file, where it shows little by itself.
     pub(super) fn draw_sequel(
         &mut self,
         strike: &HeldFault,
         is_alone: bool,
         cx: &mut PolicyContext<'_, '_>,
     ) {
-        if self.sequel.is_some() {
+        let trapped = cx.executor.trapped_call();
+        let is_at_file = matches!(strike.fault, TrialFault::HOLD | TrialFault::ERROR)
+            && trapped.is_some_and(|it| it.call.port.is_none());
+        if self.sequel.is_some() && !is_at_file {
             return;
         }
-        let Some((fault, node)) = Self::draw_target(strike, is_alone, cx) else {
+        let sequels = weights::sequels(strike.fault, is_at_file, is_alone);
+        let Some((fault, node)) = self.draw_target(strike, sequels, cx) else {
             return;
         };
         if fault.is_crash() && !self.draws_crash(node, cx) {
             return;
         }
+        self.timers
+            .cancel(|it| it == TrialTimer::Sequel, cx.executor);
         let (stream, length_ns) = (cx.stream(STREAM), strike.until_ns - strike.began_ns);
         let time = weights::draw(weights::sequel_times(strike.fault), stream);
         // A node that is down takes no second fault.
@@ -73,12 +80,12 @@ impl TrialPolicy {
             fault,
             node,
             cue,
-            expires_ns: strike.until_ns + PATIENCE_NS,
+            expires_ns: strike.until_ns.max(cx.now) + PATIENCE_NS,
         });
     }
 
-    /// Sequels crash a server only as readily as the steps do. The search has few or no crashes among those
-    /// if restarts cost much, or if they could repair damage.
+    /// Sequels crash a server only as readily as the steps do. The search has few crashes among those if
+    /// restarts cost much.
     fn draws_crash(&self, node: usize, cx: &mut PolicyContext<'_, '_>) -> bool {
         let first_replica = self.recorder.first_replicas[node];
         let own = self
@@ -90,8 +97,9 @@ impl TrialPolicy {
     }
 
     fn draw_target(
+        &self,
         strike: &HeldFault,
-        is_alone: bool,
+        sequels: &[(Sequel, u64)],
         cx: &mut PolicyContext<'_, '_>,
     ) -> Option<(TrialFault, usize)> {
         let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
@@ -102,18 +110,11 @@ impl TrialPolicy {
             Sequel::Action => !cx.plan.faults.actions.is_empty(),
             Sequel::Same(fault) | Sequel::Other(fault) => fault.is_permitted(cx.plan, strike.node),
         };
-        let is_at_file = cx
-            .executor
-            .trapped_call()
-            .is_some_and(|it| it.call.port.is_none());
-        let sequels = weights::sequels(strike.fault, is_at_file, is_alone)
-            .iter()
-            .copied();
-        let sequels = Vec::from_iter(sequels.filter(is_possible));
+        let sequels = Vec::from_iter(sequels.iter().copied().filter(is_possible));
         match weights::draw(&sequels, cx.stream(STREAM))? {
             Sequel::None => None,
             Sequel::Same(fault) => Some((fault, strike.node)),
-            Sequel::Other(fault) => Some((fault, cx.draw_peer(fault, strike.node)?)),
+            Sequel::Other(fault) => Some((fault, self.draw_peer(fault, strike.node, cx)?)),
             Sequel::Again => Some((strike.fault, strike.node)),
             Sequel::Onwards => {
                 let replicas = Vec::from_iter(replicas_of(cx.plan, strike.node));
@@ -129,7 +130,7 @@ impl TrialPolicy {
                 let fault = weights::draw(&actions, cx.stream(STREAM))?;
                 Some((
                     fault,
-                    cx.draw_peer(fault, strike.node).unwrap_or(strike.node),
+                    cx.draw_other(fault, strike.node).unwrap_or(strike.node),
                 ))
             }
         }
@@ -143,7 +144,9 @@ impl TrialPolicy {
         };
         match sequel.cue {
             SequelCue::Timer => return,
-            SequelCue::End { began_ns, .. } if self.pace.has_fault_from(began_ns) => return,
+            SequelCue::End { began_ns, .. } if self.pace.has_fault_from(began_ns) => {
+                return sequel.expires_ns = cx.now + PATIENCE_NS;
+            }
             SequelCue::End {
                 awaits_write: true, ..
             } => return sequel.cue = SequelCue::Write(cx.now),

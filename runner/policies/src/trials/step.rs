@@ -35,6 +35,8 @@ pub struct TrialStep {
     pub is_rare: bool,
     /// Whether it gets a sequel only if it shows nothing without one.
     pub is_alone: bool,
+    /// The most calls that it lets pass. One site often serves several messages or phases in a row.
+    pub max_skip: u8,
 }
 
 impl TrialStep {
@@ -46,6 +48,7 @@ impl TrialStep {
             aim,
             is_rare: false,
             is_alone: false,
+            max_skip: 0,
         }
     }
 }
@@ -62,6 +65,7 @@ impl From<TrialStep> for [u32; 4] {
             TrialAim::Call(site, CallPhase::Flush(_)) => (5, site),
         };
         let aim = 4 * aim + 2 * u32::from(step.is_alone) + u32::from(step.is_rare);
+        let aim = aim | u32::from(step.max_skip) << 8;
         [step.fault.into(), step.node as u32, aim, id]
     }
 }
@@ -75,7 +79,8 @@ impl TryFrom<[u32; 4]> for TrialStep {
             node: node as usize,
             is_rare: aim & 1 != 0,
             is_alone: aim & 2 != 0,
-            aim: match aim as usize / 4 {
+            max_skip: u8::try_from(aim >> 8).or(Err("too many calls to skip"))?,
+            aim: match usize::from(aim as u8) / 4 {
                 0 => TrialAim::Leader,
                 1 => TrialAim::Follower,
                 2 => TrialAim::Line(id),

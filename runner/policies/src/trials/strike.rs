@@ -22,6 +22,8 @@ const OPEN_ENDED_NS: u64 = 10_000 * MS;
 const BRIEF_NS: (u64, u64) = (20 * MS, 1_000 * MS);
 /// The range of one that should outlast them.
 const LONG_NS: (u64, u64) = (400 * MS, 3_000 * MS);
+/// The range of a stalled call that should outlast them. No failover shows that it has.
+const STALL_NS: (u64, u64) = (1_000 * MS, 3_000 * MS);
 /// A quick restart comes while the peers still rely on the node's earlier state.
 const QUICK_RESTART_NS: (u64, u64) = (MS, 64 * MS);
 /// The range of a wait for the system's own work, unless a fault at one of its moments ends that.
@@ -182,7 +184,7 @@ fn draw_length(
         TrialFault::LongKill => (draw(LONG_NS), Ending::Restart, is_background),
         _ if fault.is_crash() => (draw(QUICK_RESTART_NS), Ending::Restart, false),
         TrialFault::HOLD => (
-            draw(if is_brief { BRIEF_NS } else { LONG_NS }),
+            draw(if is_brief { BRIEF_NS } else { STALL_NS }),
             Ending::Time,
             false,
         ),

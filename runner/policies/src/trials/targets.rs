@@ -1,8 +1,10 @@
 //! The nodes that the steps and sequels of a trial hit.
 
+use chaosrun_faults::peer_of;
 use chaosrun_language::plan::Plan;
 
-use super::{STREAM, TrialAim, TrialFault, TrialStep};
+use super::weights::OTHER_PEER_ODDS;
+use super::{STREAM, TrialAim, TrialFault, TrialPolicy, TrialStep};
 use crate::PolicyContext;
 
 /// The servers that run the same programs as `node`, and itself.
@@ -21,6 +23,24 @@ impl TrialStep {
     }
 }
 
+impl TrialPolicy {
+    /// Draws a server that a class may hit, and with which `node` is working. Mostly that is the one with
+    /// which it has last exchanged a message.
+    pub(super) fn draw_peer(
+        &self,
+        fault: TrialFault,
+        node: usize,
+        cx: &mut PolicyContext<'_, '_>,
+    ) -> Option<usize> {
+        let trapped = cx.executor.trapped_call().filter(|call| call.node == node);
+        let last = (self.recorder.last_peers.get(&node).copied())
+            .filter(|_| cx.schedule.random.stream(STREAM).below(OTHER_PEER_ODDS) != 0);
+        let peer = trapped.and_then(|call| peer_of(cx.plan, call)).or(last);
+        peer.filter(|peer| *peer != node && fault.is_permitted(cx.plan, *peer))
+            .or_else(|| cx.draw_other(fault, node))
+    }
+}
+
 impl PolicyContext<'_, '_> {
     pub(super) fn draw_node(&mut self, nodes: &[usize]) -> Option<usize> {
         let drawn = self.stream(STREAM).below(nodes.len() as u64);
@@ -33,7 +53,7 @@ impl PolicyContext<'_, '_> {
     }
 
     /// Draws a server besides `node` that a class may hit. The leader gets half of the draws.
-    pub(super) fn draw_peer(&mut self, fault: TrialFault, node: usize) -> Option<usize> {
+    pub(super) fn draw_other(&mut self, fault: TrialFault, node: usize) -> Option<usize> {
         let is_peer = |it: &usize| *it != node && fault.is_permitted(self.plan, *it);
         let peers = Vec::from_iter((0..self.plan.nodes.len()).filter(is_peer));
         let leader = self.leader_among(&peers);

@@ -9,7 +9,8 @@ use super::{MomentKind, TrialFault as F};
 /// The weight of a fault by itself, at a role.
 pub const fn single(fault: F) -> u64 {
     match fault {
-        F::Wait | F::Heal | F::LateMessage | F::IsolatePeer | F::KillPeer => 0,
+        F::Wait | F::EndOfCrashes | F::Heal => 0,
+        F::LateMessage | F::IsolatePeer | F::KillPeer => 0,
         F::Isolate | F::Action(_) | F::Upgrade | F::NODE_KILL => 24,
         // The volleys during a wait already send as many writes as the smallest overload.
         F::Overload(0) => 0,
@@ -36,14 +37,14 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
     match kind {
         MomentKind::Send => &[
             (F::Isolate, Before, 4),
-            (F::CutLink, Before, 2),
-            (F::RESET, Before, 7),
-            (F::LateMessage, Before, 7),
+            (F::CutLink, Before, 6),
+            (F::RESET, Before, 6),
+            (F::LateMessage, Before, 5),
             (F::HOLD, Before, 2),
             (F::KILL, Before, 3),
             (F::LongKill, Before, 3),
-            (F::KillPeer, Before, 1),
-            (F::Isolate, After, 3),
+            (F::KillPeer, Before, 3),
+            (F::Isolate, After, 5),
             (F::PAUSE, After, 3),
             (F::POWER_LOSS, After, 2),
             (F::Blackout, After, 1),
@@ -66,9 +67,8 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
         MomentKind::Sync => &[
             (F::KILL, Before, 5),
             (F::LongKill, Before, 3),
-            (F::POWER_LOSS, Before, 3),
-            (F::Blackout, Before, 1),
-            (F::HOLD, Before, 8),
+            (F::POWER_LOSS, Before, 2),
+            (F::HOLD, Before, 12),
             (F::ERROR, Before, 6),
             (F::PAUSE, After, 5),
             (F::Isolate, Before, 2),
@@ -95,9 +95,17 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
     }
 }
 
-/// A trial spares each kind of server from crashes with one chance in this many, because a restart can
-/// repair what another fault has broken.
-pub const SPARING_ODDS: u64 = 5;
+/// The weight of each action as an interruption of a line.
+pub const ACTION_AT_LINE: u64 = 1;
+/// One in this many faults at a peer does not take the one with which the node has last exchanged a message.
+pub(super) const OTHER_PEER_ODDS: u64 = 3;
+/// The further trials that start at the end of a long surge.
+pub const PREFIX_TRIALS: u32 = 3;
+/// One trial in this many has its crashes in its first half, because a restart can repair what another fault
+/// has broken.
+pub const TAIL_ODDS: u64 = 2;
+/// The most calls that a trap lets pass, at a routine site and at a rare one.
+pub const MAX_SKIPS: [u64; 2] = [2, 7];
 /// One in this many rare moments is left alone, so that trials also get to the later ones of a reaction.
 pub const PASSING_ODDS: u64 = 3;
 /// The most routine and the most rare moments of one kind that get their full weight. Any more share that
@@ -150,7 +158,8 @@ pub(super) enum SequelTime {
     AfterWrite,
 }
 
-/// The sequels of a fault, which may have hit a call on a file, and which the search may want alone.
+/// The sequels of a fault, which may have stalled or failed a call on a file, and which the search may want
+/// alone.
 pub(super) const fn sequels(
     fault: F,
     is_at_file: bool,
@@ -159,13 +168,15 @@ pub(super) const fn sequels(
     use Sequel::{Action, Again, None, Onwards, Other, Same};
     match fault {
         // Only a power loss shows whether data has become durable.
-        F::HOLD | F::ERROR if is_at_file => &[
-            (None, 4),
+        _ if is_at_file => &[
+            (None, 3),
             (Same(F::POWER_LOSS), 5),
-            (Same(F::Blackout), 2),
+            (Same(F::Blackout), 3),
             (Same(F::KILL), 1),
         ],
         F::Wait => &[(None, 1), (Action, 2)],
+        // Most servers keep the writes for a slow member only in memory.
+        F::Lag(_) => &[(None, 5), (Same(F::Blackout), 2), (Other(F::KILL), 1)],
         // A message does harm once its sender has moved on.
         F::LateMessage => &[
             (None, 2),
@@ -203,6 +214,7 @@ pub(super) const fn sequel_times(fault: F) -> &'static [(SequelTime, u64)] {
     match fault {
         F::HOLD | F::ERROR => &[(Last, 3), (After, 1)],
         F::LateMessage => &[(During, 1)],
+        F::Lag(_) | F::Overload(_) => &[(After, 1)],
         F::Wait => &[(During, 1), (Last, 1)],
         _ => &[(During, 2), (Last, 1), (After, 2), (AfterWrite, 2)],
     }

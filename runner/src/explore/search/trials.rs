@@ -3,6 +3,7 @@
 mod choice;
 mod costs;
 mod list;
+mod prefixes;
 #[cfg(test)]
 mod tests;
 
@@ -11,15 +12,17 @@ use std::io;
 
 use chaosrun_language::plan::Plan;
 use chaosrun_policies::trials::{
-    MAX_MOMENTS, Moment, MomentKind, SeenMoment, TrialAim, TrialFault, TrialRecord, TrialStep,
+    Moment, MomentCounts, MomentKind, SeenMoment, TrialAim, TrialFault, TrialRecord, TrialStep,
     replicas_of, weights,
 };
 use chaosrun_simulator::validation::require;
+use chaosrun_vmm::trace::CallPhase;
 use serde::{Deserialize, Serialize};
 
 use crate::explore::islands::mix;
 use costs::FaultCosts;
 pub(super) use list::TrialList;
+use prefixes::SurgePrefixes;
 
 /// Servers that run the same programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +44,9 @@ struct KnownMoment {
     /// Those in which it came, and all intervals in which it did.
     seen: TrialCount,
     intervals: u64,
+    /// See [`SeenMoment::occurrences`].
+    occurrences: u64,
+    rows: u64,
 }
 
 /// A number of trials, and of their intervals without faults.
@@ -63,8 +69,10 @@ pub(super) struct TrialTable {
     /// The names of the plan's actions.
     pub actions: Vec<String>,
     moments: BTreeMap<u64, KnownMoment>,
+    counts: MomentCounts,
     pub list: TrialList,
     costs: FaultCosts,
+    pub prefixes: SurgePrefixes,
     finished: TrialCount,
     /// The number of this island, and how many there are.
     island: Option<(u64, u64)>,
@@ -151,9 +159,13 @@ impl TrialTable {
             group.is_some_and(|it| it.faults.contains(&fault))
                 && (suits_start || !known.is_in_start)
         };
-        let all = weights::interruptions(kind).iter();
-        all.filter(move |(fault, ..)| suits(*fault))
-            .map(move |&(fault, phase, weight)| {
+        let own = group.into_iter().flat_map(|it| &it.faults).copied();
+        let actions =
+            own.filter(move |it| matches!(it, TrialFault::Action(_)) && kind == MomentKind::Line);
+        let all = weights::interruptions(kind).iter().copied();
+        all.chain(actions.map(|it| (it, CallPhase::After, weights::ACTION_AT_LINE)))
+            .filter(move |(fault, ..)| suits(*fault))
+            .map(move |(fault, phase, weight)| {
                 let aim = match kind {
                     MomentKind::Line => TrialAim::Line(id),
                     _ => TrialAim::Call(id, phase),
@@ -181,7 +193,7 @@ impl TrialTable {
 
     fn add_moment(&mut self, seen: SeenMoment) {
         let key = moment_key(seen.moment);
-        if !self.moments.contains_key(&key) && self.moments.len() < MAX_MOMENTS {
+        if !self.moments.contains_key(&key) && self.counts.admit(seen.moment.kind) {
             let known = KnownMoment {
                 moment: seen.moment,
                 cause: seen.cause,
@@ -189,6 +201,8 @@ impl TrialTable {
                 before: self.finished,
                 seen: TrialCount::default(),
                 intervals: 0,
+                occurrences: 0,
+                rows: 0,
             };
             for (step, _) in Vec::from_iter(self.interruptions(&known)) {
                 self.list.add(step, seen.cause);
@@ -198,6 +212,8 @@ impl TrialTable {
         if let Some(known) = self.moments.get_mut(&key) {
             known.seen.add(seen.calm_intervals);
             known.intervals = known.intervals.saturating_add(seen.intervals.into());
+            known.occurrences = known.occurrences.saturating_add(seen.occurrences.into());
+            known.rows = known.rows.saturating_add(seen.rows.into());
         }
     }
 

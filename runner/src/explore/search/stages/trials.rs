@@ -20,17 +20,25 @@ impl SearchStage for TrialStage {
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
-        let (settings, portfolio) = (&search.settings, &search.portfolio);
+        let prefix = search.portfolio.trials.take_prefix();
+        let (from, replayed) = prefix.unwrap_or((ROOT, 0));
+        let (start, portfolio) = (search.tree.get(from), &search.portfolio);
         let mut branch = search.whole_run(SearchTechnique::Trials.name());
-        branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
+        (branch.from, branch.tape) = (from, Strategy::Fresh.mutate(&start.tape, draws));
         let hints = &mut branch.tape.hints;
-        hints.trial = search.choose_trial(draws);
+        hints.trial = search.choose_trial(prefix.is_some(), draws);
         (hints.dense, hints.bursts) = (true, true);
-        hints.vary = portfolio.uses(SearchTechnique::Environment) && draws.below(VARIED_ODDS) == 0;
-        let load_ns = (settings.quiet_ns).saturating_sub(search.tree.get(ROOT).at_ns);
-        hints.quiet_after_ns = Some(load_ns.saturating_add(MAX_EXTENSION_NS));
+        if prefix.is_none() {
+            hints.vary =
+                portfolio.uses(SearchTechnique::Environment) && draws.below(VARIED_ODDS) == 0;
+        }
+        let quiet_ns = search.settings.quiet_ns.saturating_add(MAX_EXTENSION_NS);
+        hints.quiet_after_ns = Some(quiet_ns.saturating_sub(start.at_ns));
         branch.until_ns = branch.until_ns.saturating_add(MAX_EXTENSION_NS);
-        branch.into()
+        StagePlan {
+            replayed,
+            ..branch.into()
+        }
     }
 
     fn owns(&self, branch: &PlannedBranch) -> bool {
@@ -39,12 +47,14 @@ impl SearchStage for TrialStage {
 }
 
 impl Search {
-    fn choose_trial(&self, draws: &mut Stream) -> Vec<[u32; 4]> {
+    fn choose_trial(&self, follows_surge: bool, draws: &mut Stream) -> Vec<[u32; 4]> {
         let pending = self.planned.iter().flat_map(|it| &it.tape.hints.trial);
         // The first ones are short, because the search knows few moments yet.
         let turns = log_uniform_over(draws, TURNS.0, TURNS.1)
             .min(self.branches.saturating_mul(2).saturating_add(TURNS.0));
-        self.portfolio.trials.choose(turns, pending, draws)
+        self.portfolio
+            .trials
+            .choose(turns, follows_surge, pending, draws)
     }
 
     /// What the trials have covered, if the search has any.
@@ -64,14 +74,26 @@ impl Search {
         totals.all(|it| it.all > 0 && it.tried == it.all)
     }
 
-    /// Admits the result of a trial, and returns the number of its new moments.
+    /// Admits the result of a trial, and returns the number of its new moments. Further trials may start
+    /// inside one that `has_passed`.
     pub(in crate::explore::search) fn admit_trial(
         &mut self,
         branch: &PlannedBranch,
         result: &BranchResult,
+        has_passed: bool,
     ) -> u64 {
-        let (table, steps) = (&mut self.portfolio.trials, &branch.tape.hints.trial);
-        let record = result.trial.as_ref();
-        record.map_or(0, |record| table.finish(steps, record, &result.trial_marks))
+        let Some(record) = &result.trial else {
+            return 0;
+        };
+        let (table, marks) = (&mut self.portfolio.trials, &result.trial_marks);
+        if let Some(surge) = record.surge.filter(|_| has_passed && branch.from == ROOT) {
+            let at_ns = self.tree.get(ROOT).at_ns.saturating_add(surge.at_ns);
+            if at_ns < self.settings.quiet_ns {
+                let node = self.tree.add(ROOT, branch.tape.clone(), at_ns);
+                let instructions = marks.get(surge.faults).copied().unwrap_or(0);
+                table.prefixes.add(surge.fault, node, instructions);
+            }
+        }
+        table.finish(&branch.tape.hints.trial, record, marks)
     }
 }

@@ -1,11 +1,11 @@
 //! The steps of the next trial: the entries that have had the least for their weight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
 use chaosrun_policies::trials::weights::{
-    CROWDS, PASSING_ODDS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, SPARING_ODDS, START_DIVISOR,
-    SURGE_EIGHTHS, WAITING_EIGHTHS, YIELD,
+    CROWDS, MAX_SKIPS, PASSING_ODDS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, START_DIVISOR,
+    SURGE_EIGHTHS, TAIL_ODDS, WAITING_EIGHTHS, YIELD,
 };
 use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
 use chaosrun_vmm::tape::Stream;
@@ -14,11 +14,14 @@ use super::costs::UNIT;
 use super::list::key_of;
 use super::{KnownMoment, TrialTable};
 use crate::explore::islands::mix;
+use crate::explore::tree::TreeNodeId;
 
 /// The fixed-point value of one try, and of a certain chance.
 const ONE: u64 = 256;
 /// A moment is routine if it comes in one of this many intervals without faults.
 const ROUTINE_ODDS: u32 = 4;
+/// A moment is seldom up to this [frequency](TrialTable::frequency_of).
+const SELDOM: u64 = 3 * ONE / 2;
 /// An island takes the entries of another only if they are this many times better than its own.
 const FOREIGN_FACTOR: u64 = 64;
 
@@ -34,14 +37,36 @@ struct Offer {
     frequency: u64,
 }
 
+impl Offer {
+    /// Draws how far into its trial the step comes, up to [`ONE`].
+    fn draw_place(&self, has_tail: bool, draws: &mut Stream) -> u64 {
+        let TrialStep { fault, aim, .. } = self.step;
+        let is_at_call = matches!(aim, TrialAim::Call(..));
+        let leads_to_crash = fault.is_crash()
+            || is_at_call && matches!(fault, TrialFault::HOLD | TrialFault::ERROR)
+            || fault == TrialFault::LateMessage;
+        let place = draws.below(if has_tail && leads_to_crash {
+            ONE / 2
+        } else {
+            ONE
+        });
+        match fault {
+            TrialFault::EndOfCrashes => ONE / 2 + 1,
+            // Then little else is replayed with it.
+            _ if fault.surge_writes().is_some() => 1,
+            // A moment that comes once must find its step waiting.
+            _ if self.step.is_rare => place * self.frequency / (self.frequency + 2),
+            _ => 1 + place,
+        }
+    }
+}
+
 /// Ranks entries for one trial.
 struct Ranking<'a, C> {
     table: &'a TrialTable,
     cost_of: C,
     /// How often each entry is in the trials that have not finished.
     pending: BTreeMap<u64, u64>,
-    /// The kinds of servers that get no crash.
-    spared: BTreeSet<usize>,
     salt: u64,
 }
 
@@ -55,32 +80,26 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
     }
 
     /// An untried entry counts as tried `least` times. The less that is, the sooner it comes.
-    fn offer(&self, step: TrialStep, weight: u64, chance: u64, least: u64) -> Option<Offer> {
-        let hits_spared = match step.fault {
-            TrialFault::Blackout | TrialFault::KillPeer => !self.spared.is_empty(),
-            fault => fault.is_crash() && self.spared.contains(&step.node),
-        };
+    fn offer(&self, step: TrialStep, weight: u64, chance: u64, least: u64) -> Offer {
         let (key, cost) = (key_of(step), (self.cost_of)(step.fault));
         let is_foreign = (self.table.island).is_some_and(|(own, count)| key % count != own);
         let factors = [
             self.tries(step, chance) + least,
             // Luck changes a rank by up to a factor of two.
             ONE + (mix(self.salt, key) >> 56),
-            // A moment that seldom comes is an opportunity, and costs nothing until it does.
-            ONE / 4 + chance,
             if is_foreign { FOREIGN_FACTOR } else { 1 },
         ];
-        (!hits_spared).then(|| Offer {
+        Offer {
             step,
             rank: factors.into_iter().fold(cost, u64::saturating_mul) / weight.max(1),
             cost: cost * chance,
             frequency: 0,
-        })
+        }
     }
 
     fn singles(&self) -> Vec<Offer> {
         let yields = self.table.yields();
-        let offers = self.table.singles().filter_map(|(step, weight)| {
+        let offers = self.table.singles().map(|(step, weight)| {
             let moments = yields.get(&step.fault.into()).copied().unwrap_or(0);
             let factor = YIELD.0 + moments.min(YIELD.1);
             // Each comes once before most come again. Surges grow instead.
@@ -119,16 +138,25 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             .map(|(step, _)| self.tries(*step, chance))
             .sum();
         let most = CROWDS[usize::from(is_rare)];
-        let offers = steps.into_iter().filter_map(|(step, weight)| {
+        // Rows differ in length, so the mean is rounded up from a quarter on.
+        let row = known.occurrences.saturating_mul(4) / known.rows.max(1);
+        let max_skip = (row.saturating_sub(1) / 4).min(MAX_SKIPS[usize::from(is_rare)]) as u8;
+        let offers = steps.into_iter().map(|(mut step, weight)| {
             let divisor = if known.is_in_start { START_DIVISOR } else { 1 };
             let weight = weight * ONE * most / crowd.max(most) / divisor;
-            self.offer(TrialStep { is_rare, ..step }, weight, chance, ONE / 4)
+            (step.is_rare, step.max_skip) = (is_rare, max_skip);
+            self.offer(step, weight, chance, ONE / 4)
         });
         let best = offers.min_by_key(|it| it.rank)?;
+        let frequency = table.frequency_of(known);
+        // Each moment gets one fault before most get another. The faults that are aimed elsewhere, or not at
+        // all, often land near a frequent moment too.
+        let factors = [3 * ONE + tries, (ONE * (ONE / 4 + frequency)).isqrt()];
         Some(Offer {
-            // Each moment gets one fault before most get another.
-            rank: (best.rank / ONE).saturating_mul(3 * ONE + tries),
-            frequency: known.intervals.min(1 << 32) / table.trials_since(known),
+            rank: factors
+                .into_iter()
+                .fold(best.rank / ONE, u64::saturating_mul),
+            frequency: frequency / ONE,
             ..best
         })
     }
@@ -166,13 +194,18 @@ impl TrialTable {
         (ONE * u64::from(known.seen.trials) / (self.trials_since(known) + 1)).clamp(1, ONE)
     }
 
-    /// How many rare moments with untried interruptions each class of faults has led to.
+    /// The intervals of a trial in which a moment comes, in [fixed point](ONE).
+    fn frequency_of(&self, known: &KnownMoment) -> u64 {
+        ONE * known.intervals.min(1 << 32) / self.trials_since(known)
+    }
+
+    /// How many seldom moments with untried interruptions each class of faults has led to.
     fn yields(&self) -> BTreeMap<u32, u64> {
         let mut yields = BTreeMap::new();
         for known in self.moments.values() {
             let mut steps = self.interruptions(known);
             if let Some(cause) = known.cause
-                && self.chance_of(known) <= ONE / 2
+                && self.frequency_of(known) <= SELDOM
                 && steps.any(|(step, _)| self.list.tries(key_of(step)) == 0)
             {
                 *yields.entry(cause.into()).or_default() += 1;
@@ -181,20 +214,26 @@ impl TrialTable {
         yields
     }
 
+    /// Takes a turn at the end of a surge whose reaction has untried interruptions, if there is one. Returns
+    /// that state with the cost of its replay.
+    pub fn take_prefix(&mut self) -> Option<(TreeNodeId, u64)> {
+        let yields = self.yields();
+        self.prefixes.take(|class| yields.contains_key(&class))
+    }
+
     /// Chooses the steps of a trial with about this many `turns`. The `pending` steps are those of the trials
-    /// that have not finished.
+    /// that have not finished. A trial that `follows_surge` has none of its own.
     pub fn choose<'a>(
         &self,
         turns: u64,
+        follows_surge: bool,
         pending: impl Iterator<Item = &'a [u32; 4]>,
         draws: &mut Stream,
     ) -> Vec<[u32; 4]> {
-        let groups = self.groups.iter().map(|it| it.nodes[0]);
         let mut ranking = Ranking {
             table: self,
             cost_of: self.costs.relative(),
             pending: BTreeMap::new(),
-            spared: groups.filter(|_| draws.below(SPARING_ODDS) == 0).collect(),
             salt: draws.any(),
         };
         for step in pending.flat_map(|it| TrialStep::try_from(*it)) {
@@ -218,33 +257,24 @@ impl TrialTable {
             turns.saturating_sub(offers.len() as u64).max(1),
         ));
         let surge = surges.into_iter().min_by_key(|it| it.rank);
+        let surge = surge.filter(|_| !follows_surge);
         offers.extend(
             surge.filter(|it| draws.below(it.cost) < turns * UNIT * ONE * SURGE_EIGHTHS / 8),
         );
-        // Only crashes may be allowed, and all servers spared.
-        if offers.is_empty() {
-            return self
-                .singles()
-                .take(1)
-                .map(|(step, _)| step.into())
-                .collect();
-        }
 
         rare.retain(|_| draws.below(PASSING_ODDS) != 0);
         offers.extend(best_for(rare, all_turns + waits));
-        let wait = TrialStep::new(TrialFault::Wait, self.groups[0].nodes[0], TrialAim::Leader);
-        offers.extend((0..waits).map(|_| Offer {
-            step: wait,
+        let has_tail = draws.below(TAIL_ODDS) == 0;
+        let markers = std::iter::repeat_n(TrialFault::Wait, waits as usize)
+            .chain(has_tail.then_some(TrialFault::EndOfCrashes));
+        offers.extend(markers.map(|fault| Offer {
+            step: TrialStep::new(fault, self.groups[0].nodes[0], TrialAim::Leader),
             rank: 0,
             cost: 0,
             frequency: 0,
         }));
         offers.truncate(MAX_TRIAL_STEPS);
-        // A moment that comes once must find its step waiting. The others spread over the trial.
-        offers.sort_by_cached_key(|it| match it.step.is_rare {
-            true => draws.below(ONE) * it.frequency / (it.frequency + 2),
-            false => draws.below(ONE),
-        });
+        offers.sort_by_cached_key(|it| it.draw_place(has_tail, draws));
         let steps = offers.into_iter().map(|Offer { step, .. }| {
             let count = self.costs.count(step.fault);
             let is_alone = draws.below(count + SEQUEL_HALF_LIFE) < count;

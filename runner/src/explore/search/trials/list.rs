@@ -26,6 +26,7 @@ pub(super) fn key_of(step: TrialStep) -> u64 {
     let numbers: [u32; 4] = TrialStep {
         is_rare: false,
         is_alone: false,
+        max_skip: 0,
         ..step
     }
     .into();

@@ -32,13 +32,15 @@ fn run(
 ) -> Vec<TrialStep> {
     let (mut draws, mut struck) = (Tape::new(seed).stream("test"), Vec::new());
     for number in 0..trials {
-        let steps = table.choose(TURNS, [].iter(), &mut draws);
+        let steps = table.choose(TURNS, false, [].iter(), &mut draws);
         let seen = |kind, id, calm_intervals| SeenMoment {
             moment: Moment { node: 0, kind, id },
             cause: (calm_intervals == 0).then_some(TrialFault::Isolate),
             is_in_start: false,
             intervals: 1 + calm_intervals,
             calm_intervals,
+            occurrences: 3,
+            rows: 1,
         };
         let kinds = [MomentKind::Sync, MomentKind::Send].into_iter().cycle();
         let moments = (0..sites)
@@ -67,7 +69,7 @@ fn run(
         }
         table.finish(&steps, &record, &marks);
     }
-    struck.retain(|step| step.fault != TrialFault::Wait);
+    struck.retain(|step| !matches!(step.fault, TrialFault::Wait | TrialFault::EndOfCrashes));
     struck
 }
 
@@ -124,6 +126,68 @@ fn a_system_that_is_slow_to_restart_gets_fewer_crashes() {
     };
     let (cheap, costly) = (crashes(1), crashes(50));
     assert!(costly > 0 && 4 * costly < cheap, "{costly} and {cheap}");
+}
+
+#[test]
+fn the_end_of_a_surge_serves_several_trials_once_it_has_shown_a_new_reaction() {
+    let (mut table, lag) = (table(), TrialFault::Lag(2));
+    table.prefixes.add(lag, 5, 900);
+    assert_eq!(table.take_prefix(), None);
+
+    let catch_up = SeenMoment {
+        moment: Moment {
+            node: 0,
+            kind: MomentKind::Send,
+            id: 7,
+        },
+        cause: Some(lag),
+        is_in_start: false,
+        intervals: 1,
+        calm_intervals: 0,
+        occurrences: 5,
+        rows: 1,
+    };
+    let record = TrialRecord {
+        moments: vec![catch_up],
+        ..TrialRecord::default()
+    };
+    table.finish(&[], &record, &[]);
+    let taken = Vec::from_iter(std::iter::from_fn(|| table.take_prefix()));
+    assert_eq!(taken, [(5, 900), (5, 0), (5, 0)]);
+
+    let mut draws = Tape::new(1).stream("test");
+    let steps = (0..50).flat_map(|_| table.choose(TURNS, true, [].iter(), &mut draws));
+    let steps = Vec::from_iter(steps.flat_map(TrialStep::try_from));
+    assert!(steps.iter().all(|it| it.fault.surge_writes().is_none()));
+    let at_catch_up = steps
+        .iter()
+        .find(|it| matches!(it.aim, TrialAim::Call(7, _)));
+    assert_eq!(at_catch_up.unwrap().max_skip, 4);
+}
+
+#[test]
+fn endless_messages_leave_room_for_other_moments() {
+    let seen = |kind, id| SeenMoment {
+        moment: Moment { node: 0, kind, id },
+        cause: None,
+        is_in_start: false,
+        intervals: 1,
+        calm_intervals: 0,
+        occurrences: 1,
+        rows: 1,
+    };
+    let mut table = table();
+    let mut add = |moments| {
+        let record = TrialRecord {
+            moments,
+            ..TrialRecord::default()
+        };
+        table.finish(&[], &record, &[])
+    };
+    let sends = add(Vec::from_iter(
+        (0..5_000).map(|id| seen(MomentKind::Send, id)),
+    ));
+    assert_eq!((sends, add(vec![seen(MomentKind::Sync, 0)])), (384, 1));
 }
 
 #[test]
