@@ -83,7 +83,7 @@ impl ReadinessPoller {
             Ready::PortThenCommand(port, words) => (Some(*port), Some(words)),
             Ready::Notify => return false,
         };
-        if port.is_some_and(|port| !listeners().contains(&port)) {
+        if port.is_some_and(|port| !listeners().any(|own| own == port)) {
             self.next_ns = now_ns.saturating_add(PORT_INTERVAL_NS);
             return false;
         }
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     fn has_listener(table: &str, port: u16) -> bool {
-        crate::ports::listeners_in(table).any(|own| own == port)
+        crate::ports::listeners_in(table.as_bytes()).any(|own| own == port)
     }
 
     #[test]

@@ -132,6 +132,11 @@ pub fn any_alive(subreaper: libc::pid_t) -> bool {
 /// A subreaper's descendants, parents first. `None` if a parent exited during the scan, which
 /// leaves the ancestry of its children unknown.
 fn members(subreaper: libc::pid_t) -> Option<Vec<ProcessStat>> {
+    // The scans that follow a kill cost more than the start of a small server.
+    let children = fs::read(format!("/proc/{subreaper}/task/{subreaper}/children"));
+    if children.is_ok_and(|list| list.is_empty()) {
+        return Some(Vec::new());
+    }
     let kernel = kernel_threads();
     let all: BTreeMap<libc::pid_t, ProcessStat> = fs::read_dir("/proc")
         .ok()?

@@ -1,7 +1,7 @@
 //! Load in bursts: the host signals when a fault has begun and when the faults are healed, and the workers
 //! rest in between. A healthy cluster under full load costs the most and shows the least. If no fault follows
-//! a recovery, volleys keep the system busy for a while. Its background work then meets writes, and the next
-//! fault finds several operations in flight.
+//! a recovery or a failover, volleys keep the system busy for a while. Its background work then meets writes,
+//! also while a server is away, and the next fault finds several operations in flight.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -16,6 +16,8 @@ use crate::config::WorkloadConfig;
 pub const RESTING_INTERVAL: Duration = Duration::from_millis(200);
 /// The writes at a fault wait this long, so that a quick restart has one burst and not three.
 const FAULT_DELAY: Duration = Duration::from_millis(60);
+/// A failover counts as a recovery after this long. The reads that it calls for come first.
+const FAILOVER_DELAY: Duration = Duration::from_millis(400);
 
 /// The times after a recovery at which its busy spell begins and ends.
 const BUSY_SPELL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_secs(5));
@@ -60,7 +62,7 @@ pub struct BurstPacer {
     outage: Cell<Option<Instant>>,
     /// When the faults ended, until a later write has succeeded.
     recovery: Cell<Option<Instant>>,
-    /// When that write succeeded, until the next burst.
+    /// When the system last served again, until the next burst.
     recovered: Cell<Option<Instant>>,
     changed: Notify,
 }
@@ -91,7 +93,9 @@ impl BurstPacer {
 
     pub fn begin(&self, cause: BurstCause) {
         self.is_active.set(true);
-        self.recovered.set(None);
+        let is_degraded = cause == BurstCause::Failover;
+        self.recovered
+            .set(is_degraded.then(|| Instant::now() + FAILOVER_DELAY));
         self.outage
             .set((cause == BurstCause::Fault).then(Instant::now));
         self.recovery

@@ -193,6 +193,8 @@ rules! {
         OpenPolicies,
         /// init signals a burst or a surge to a workload itself, instead of starting a process for that.
         DirectSignals,
+        /// A fault of a clock, and a held or reset connection, cause no burst.
+        SparseBursts,
         /// The first words of a text message are part of its send's [site](CALLS.md#calls). A cut link at a
         /// call on a connection is the one to that connection's peer.
         MessageSites,
@@ -297,8 +299,9 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
     (
         5,
         "init skips kernel threads when it looks for a program's processes, and waits 1 ms between its \
-         scans. A workload sends its [load in bursts](design/search.md#load-in-bursts) at other times, and \
-         reads recently acknowledged keys at every server.",
+         scans. It reads only the listeners among a node's sockets. A workload sends its \
+         [load in bursts](design/search.md#load-in-bursts) at other times, and reads recently acknowledged \
+         keys at every server.",
     ),
     (5, "DNS answers have Docker's TTL and size limit."),
     (

@@ -118,7 +118,7 @@ impl<'p> FaultExecutor<'p> {
         let record = self.control.actions.len();
         self.track_init_fault(id, &fault);
         self.account_for(id, &fault);
-        let has_burst = needs_burst(at, &fault.event);
+        let has_burst = needs_burst(self.plan, at, &fault.event);
         if has_burst {
             self.schedule_burst(at);
         }

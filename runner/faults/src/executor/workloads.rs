@@ -11,10 +11,10 @@ use crate::control::NodeControl;
 use crate::control::ledger::COMPLETED_LAGS;
 use crate::control::queue::ScheduledEvent;
 use crate::{Cue, FaultExecutor, RequestSource};
-use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::WriteSurge;
 use chaosrun_language::plan::model::GuestSource;
-use chaosrun_language::scenario::vocab::Family;
+use chaosrun_language::plan::{ModelRule, Plan};
+use chaosrun_language::scenario::vocab::{Family, FaultKind, OperationFaultKind};
 use chaosrun_outcome::outcome::event::InjectedFault;
 
 /// The name of the processes that signal bursts, before [`ModelRule::DirectSignals`].
@@ -29,8 +29,16 @@ pub const WARM_UP_NS: u64 = 250_000_000;
 const COUNT_EVERY_NS: u64 = 10_000_000;
 
 /// The time tells the faults of the environment from others, because a finding does not keep their source.
-pub(crate) fn needs_burst(began_ns: u64, fault: &InjectedFault) -> bool {
-    began_ns >= WARM_UP_NS && fault.class != Family::Action.name()
+/// Slight faults can overlap without end, and the workload would then never hear that a system has healed.
+pub(crate) fn needs_burst(plan: &Plan, began_ns: u64, fault: &InjectedFault) -> bool {
+    use OperationFaultKind::{ConnectionHold, ConnectionReset};
+    let is_slight = matches!(
+        FaultKind::from_name(&fault.name),
+        Some(FaultKind::Clock(_) | FaultKind::Operation(ConnectionHold | ConnectionReset))
+    );
+    began_ns >= WARM_UP_NS
+        && fault.class != Family::Action.name()
+        && !(is_slight && plan.has(ModelRule::SparseBursts))
 }
 
 impl<'p> FaultExecutor<'p> {
