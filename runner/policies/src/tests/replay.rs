@@ -80,7 +80,7 @@ fn run(mut injector: FaultInjector<'_>) -> (Vec<Window>, InjectionLog) {
     (windows, injector.executor.kept_log().take().unwrap())
 }
 
-fn trapped_call(at: u64, node: usize, trap: u64) -> CallEvent {
+pub(super) fn trapped_call(at: u64, node: usize, trap: u64) -> CallEvent {
     let call =
         json!({ "kind": "fsync", "program": "app", "file": "/data/log", "port": null, "site": 7 });
     let event = json!({

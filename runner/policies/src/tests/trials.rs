@@ -1,8 +1,11 @@
-//! Tests of the steps of trials. No node makes a call here, so they are single faults, or follow a line.
+//! Tests of the steps of trials.
 
+use super::replay::trapped_call;
 use super::*;
 use crate::trials::{MomentKind, TrialAim, TrialFault, TrialRecord, TrialStep};
+use chaosrun_language::scenario::vocab::ClockKind;
 use chaosrun_vmm::trace::CallPhase;
+use chaosrun_vmm::world::OperationCommand;
 
 fn promising(tolerates: &str) -> Plan {
     plan(&format!(
@@ -25,6 +28,14 @@ impl Trial {
     /// The indices of the steps that have struck, without their sequels.
     fn struck(&self) -> Vec<usize> {
         Vec::from_iter(self.record.injected.iter().filter_map(|it| it.step))
+    }
+
+    /// When the faults with this name have begun.
+    fn starts_of(&self, name: &str) -> Vec<u64> {
+        let stages = self.stages.iter();
+        let own =
+            stages.filter(|(_, stage, it)| *stage == FaultTransition::Begin && it.name == name);
+        Vec::from_iter(own.map(|(at, ..)| *at))
     }
 }
 
@@ -164,6 +175,37 @@ fn an_interruption_that_is_alone_keeps_others_out_of_its_reaction() {
         trial.struck()
     };
     assert_eq!((struck(true), struck(false)), (vec![2, 0], vec![2, 0, 1]));
+}
+
+#[test]
+fn a_slight_fault_recurs_beside_the_turns_but_only_while_writes_succeed() {
+    let skew = single(TrialFault::Kind(FaultKind::Clock(ClockKind::ClockSkew)));
+    let hold = TrialStep::new(TrialFault::HOLD, 0, TrialAim::Call(7, CallPhase::Before));
+    let plan = promising(r#"clock-skew="1s""#);
+    for (step, name) in [(skew, "clock-skew"), (hold, "call-hold")] {
+        let mut steps = vec![step, single(TrialFault::EndOfCrashes)];
+        steps.extend([single(TrialFault::Wait); 12]);
+        let starts = |seed, serves_until_ns| {
+            let trial = trial(&plan, seed, &steps, |injector, at| {
+                if at < serves_until_ns {
+                    injector.executor.acknowledgements.on_success(at);
+                }
+                for operation in injector.take_operations() {
+                    if let OperationCommand::ArmTrap { id, node, .. } = operation {
+                        injector.input(|it, _| it.on_trap(at, trapped_call(at, node, id)));
+                        break;
+                    }
+                }
+            });
+            assert_eq!(trial.record.recurrences.len(), trial.starts_of(name).len());
+            trial.starts_of(name)
+        };
+        for seed in 0..10 {
+            assert!(starts(seed, u64::MAX).len() >= 2, "{name} {seed}");
+            let late = starts(seed, 4 * S).into_iter().filter(|at| *at >= 4 * S);
+            assert!(late.count() <= 1, "{name} {seed}");
+        }
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use chaosrun_faults::is_crash;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::fault::FaultGenerator;
 use chaosrun_language::scenario::vocab::{
-    DiskKind, Family, FaultKind, NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
+    ClockKind, DiskKind, Family, FaultKind, NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,8 @@ pub enum TrialFault {
     Deafen,
     /// A partition between the node and one other server.
     CutLink,
+    /// A partition of the servers into two sides.
+    Split,
     /// An isolation that lasts as long as any may.
     LongestIsolation,
     /// An isolation of the node's main peer.
@@ -42,6 +44,8 @@ pub enum TrialFault {
     LongestKill,
     /// A kill of the programs of the node's main peer, which restart at once.
     KillPeer,
+    /// A pause of that peer, so that it takes the node's answer late.
+    PausePeer,
     /// A power loss of all servers.
     Blackout,
     /// A message that arrives only after its sender has been replaced.
@@ -79,7 +83,7 @@ impl TrialFault {
     /// A graceful restart of the programs.
     pub const RESTART: Self = Self::Kind(FaultKind::Process(ProcessKind::ProcessRestart));
 
-    const SHAPES: [Self; 15] = [
+    const SHAPES: [Self; 17] = [
         Self::Heal,
         Self::Isolate,
         Self::Mute,
@@ -95,6 +99,8 @@ impl TrialFault {
         Self::Upgrade,
         Self::Wait,
         Self::EndOfCrashes,
+        Self::Split,
+        Self::PausePeer,
     ];
 
     /// All classes. A tape stores a class as its position here.
@@ -125,6 +131,19 @@ impl TrialFault {
         matches!(
             self,
             Self::KILL | Self::LongKill | Self::LongestKill | Self::KillPeer
+        )
+    }
+
+    /// Whether it takes nothing from any server.
+    pub(super) const fn is_slight(self) -> bool {
+        matches!(
+            self,
+            Self::RESET
+                | Self::LateMessage
+                | Self::HOLD
+                | Self::Kind(FaultKind::Clock(
+                    ClockKind::ClockSkew | ClockKind::ClockJump
+                ))
         )
     }
 
@@ -193,12 +212,14 @@ impl TrialFault {
             | Self::Mute
             | Self::LateMessage => kind == PARTITION && targets > 1,
             Self::Deafen | Self::CutLink => kind == PARTITION && targets > 2,
+            Self::Split => kind == PARTITION && targets > 3,
             Self::Lag(_) => kind == PARTITION && generator.is_open_ended && allows_lag(plan),
             Self::Overload(_) => {
                 kind == FaultKind::Node(NodeKind::Throttle) && generator.is_open_ended
             }
             Self::LongKill | Self::LongestKill => Self::Kind(kind) == Self::KILL,
             Self::KillPeer => Self::Kind(kind) == Self::KILL && targets > 1,
+            Self::PausePeer => Self::Kind(kind) == Self::PAUSE && targets > 1,
             Self::Blackout => {
                 Self::Kind(kind) == Self::POWER_LOSS
                     && generator.target.pick == chaosrun_language::plan::fault::NodePick::All
@@ -232,10 +253,12 @@ impl TrialFault {
             Self::Mute => "outbound partition",
             Self::Deafen => "inbound partition",
             Self::CutLink => "cut link",
+            Self::Split => "split",
             Self::LongestIsolation => "longest isolation",
             Self::IsolatePeer => "isolation of a peer",
             Self::LongestKill => "longest process-kill",
             Self::KillPeer => "process-kill of a peer",
+            Self::PausePeer => "pause of a peer",
             Self::LongKill => "long process-kill",
             Self::Blackout => "power-loss of all",
             Self::LateMessage => "late message",

@@ -2,12 +2,13 @@
 //!
 //! The steps take turns. One with a routine moment waits for that, and the next follows once the system has
 //! recovered. One with a rare moment lies in wait for the rest of the timeline, and so interrupts the
-//! reaction to some other step. Many faults get a sequel.
+//! reaction to some other step. Slight faults recur beside the turns. Many faults get a sequel.
 
 mod class;
 mod moments;
 mod pace;
 mod record;
+mod recurring;
 mod sequel;
 mod step;
 mod strike;
@@ -24,6 +25,7 @@ use moments::MomentRecorder;
 pub use moments::{MAX_MOMENTS, Moment, MomentCounts, MomentKind, SeenMoment};
 use pace::{Pace, Readiness};
 pub use record::{InjectedStep, SurgeEnd, TrialRecord};
+use recurring::RestingStep;
 use sequel::PendingSequel;
 pub use step::{TrialAim, TrialStep};
 use strike::HeldFault;
@@ -69,6 +71,7 @@ pub struct TrialPolicy {
     lines: Vec<usize>,
     /// The steps whose traps are disarmed [for now](Self::is_suspended).
     suspended: Vec<usize>,
+    resting: Vec<RestingStep>,
     /// Whether the waiting steps leave the system alone until the next turn.
     is_sheltered: bool,
     /// Whether the time for crashes is over.
@@ -80,6 +83,8 @@ pub struct TrialPolicy {
     replaced: Option<usize>,
     recorder: MomentRecorder,
     injected: Vec<InjectedStep>,
+    /// The step of each recurring fault.
+    recurrences: Vec<usize>,
 }
 
 impl FaultPolicy for TrialPolicy {
@@ -141,6 +146,7 @@ impl TrialPolicy {
         TrialRecord {
             moments: self.recorder.moments(),
             injected: self.injected.clone(),
+            recurrences: self.recurrences.clone(),
             calm_intervals: self.recorder.calm.count,
             surge: self.surge,
         }
@@ -177,7 +183,7 @@ impl TrialPolicy {
         }
         (self.pace, self.replaced) = (earlier.pace, earlier.replaced);
         self.recorder.cause = earlier.recorder.cause;
-        self.arm_rare_steps(cx);
+        self.start_waiting_steps(cx);
         if let Some(surge) = self.pace.surge().cloned() {
             self.draw_sequel(&surge, false, cx);
         }
@@ -226,7 +232,7 @@ impl TrialPolicy {
         self.timers
             .set(cx.now + TICK_NS, TrialTimer::Tick, cx.executor);
         let surge = self.pace.surge().map(|it| it.fault);
-        let readiness = self.pace.advance(self.sequel.is_some(), cx);
+        let readiness = self.pace.advance(cx);
         if let Some(fault) = surge.filter(|it| it.surge_writes() >= Some(LONG_SURGE_WRITES))
             && self.pace.surge().is_none()
         {
@@ -239,6 +245,7 @@ impl TrialPolicy {
         }
         self.time_sequel(cx);
         self.follow_outages(cx);
+        self.wake_steps(cx);
         match (self.aiming, readiness) {
             // Another crash could revive a stuck system, and so hide it from the final checks.
             (_, Readiness::Stuck) => cx.move_quiet_period(cx.now + 1),
@@ -282,7 +289,7 @@ impl TrialPolicy {
     fn is_crash_next(&self) -> bool {
         let mut steps = self.steps[self.next..].iter();
         steps
-            .find(|it| !it.is_rare)
+            .find(|it| it.takes_turn())
             .is_some_and(|it| it.fault.is_crash())
     }
 
@@ -305,10 +312,11 @@ impl TrialPolicy {
         self.traps.arm(&nodes, trap, index, cx.executor);
     }
 
-    /// Lets the next steps wait for their moments, as long as those are rare.
-    fn arm_rare_steps(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        while let Some(step) = self.steps.get(self.next).filter(|it| it.is_rare) {
+    /// Lets the next steps wait for their moments, as long as they take no turn.
+    fn start_waiting_steps(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        while let Some(step) = self.steps.get(self.next).filter(|it| !it.takes_turn()) {
             match step.aim {
+                _ if step.recurs() => self.rest_step(self.next, cx.now, cx),
                 TrialAim::Line(_) => self.lines.push(self.next),
                 TrialAim::Call(..) => self.arm(self.next, true, cx),
                 TrialAim::Leader | TrialAim::Follower => return,
@@ -317,10 +325,10 @@ impl TrialPolicy {
         }
     }
 
-    /// Begins the next steps up to one that is not rare, or else the quiet period.
+    /// Begins the next steps up to one that takes a turn, or else the quiet period.
     fn take_turn(&mut self, cx: &mut PolicyContext<'_, '_>) {
         self.is_sheltered = false;
-        self.arm_rare_steps(cx);
+        self.start_waiting_steps(cx);
         let index = self.next;
         let Some(&step) = self.steps.get(index) else {
             if self.pace.finish() {
@@ -347,6 +355,9 @@ impl TrialPolicy {
     }
 
     fn strike_step(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
+        if self.steps[index].recurs() {
+            return self.recur(index, node, cx);
+        }
         self.aiming.take_if(|(aimed, _)| *aimed == index);
         self.strike(self.steps[index].fault, node, Some(index), cx);
     }
@@ -362,7 +373,9 @@ impl TrialPolicy {
         let node = match fault {
             _ if self.injected.len() >= MAX_STRIKES => None,
             _ if fault.is_crash() && self.is_in_tail => None,
-            TrialFault::IsolatePeer | TrialFault::KillPeer => self.draw_peer(fault, node, cx),
+            TrialFault::IsolatePeer | TrialFault::KillPeer | TrialFault::PausePeer => {
+                self.draw_peer(fault, node, cx)
+            }
             TrialFault::NODE_KILL if cx.plan.faults.budget.disks == Some(1) => {
                 self.replaced.or(Some(node))
             }
@@ -384,11 +397,11 @@ impl TrialPolicy {
         }
         let mut started = match fault {
             TrialFault::Wait => Some(HeldFault::wait(node, cx)),
-            _ => strike::strike(fault, node, cx),
+            _ => strike::strike(fault, node, false, cx),
         };
         // That makes room in the budget.
         if started.is_none() && cx.plan.faults.budget.nodes.is_some() && self.pace.end_all(cx) {
-            started = strike::strike(fault, node, cx);
+            started = strike::strike(fault, node, false, cx);
         }
         let Some(mut strike) = started else { return };
         self.injected.push(InjectedStep { fault, step });

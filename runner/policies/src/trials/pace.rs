@@ -33,6 +33,9 @@ pub(super) struct Pace {
     changed_ns: u64,
     /// Until when TCP may still be backing off.
     backoff_ns: u64,
+    /// When the last recurring fault at a call ends. No majority counts as healthy until then.
+    disturbed_ns: u64,
+    is_finishing: bool,
     /// The last failover that has been prolonged.
     lingered_ns: u64,
 }
@@ -51,6 +54,15 @@ impl Pace {
         self.held.push(strike);
     }
 
+    /// Notes a recurring fault at a call.
+    pub fn disturb(&mut self, until_ns: u64) {
+        self.disturbed_ns = self.disturbed_ns.max(until_ns);
+    }
+
+    pub const fn is_finishing(&self) -> bool {
+        self.is_finishing
+    }
+
     /// Whether no fault is in effect.
     pub fn is_calm(&self) -> bool {
         self.held.iter().all(|it| it.fault == TrialFault::Wait)
@@ -65,9 +77,7 @@ impl Pace {
     /// The number of nodes that its faults keep from serving.
     pub fn outages(&self, cx: &PolicyContext<'_, '_>) -> usize {
         let is_out = |node: &usize| {
-            let is_held = |it: &HeldFault| {
-                it.node == *node && (it.fault.is_crash() || it.fault == TrialFault::HOLD)
-            };
+            let is_held = |it: &HeldFault| it.node == *node && it.fault.is_crash();
             cx.executor.budget().is_impaired(*node) || self.held.iter().any(is_held)
         };
         (0..cx.plan.nodes.len()).filter(is_out).count()
@@ -84,6 +94,7 @@ impl Pace {
 
     /// Lets no further step begin while a fault lasts. Returns whether none does.
     pub fn finish(&mut self) -> bool {
+        self.is_finishing = true;
         self.held.iter_mut().for_each(|it| it.is_background = false);
         self.held.is_empty()
     }
@@ -110,8 +121,8 @@ impl Pace {
         self.end(|it| !it.ids.is_empty(), cx)
     }
 
-    /// Ends the faults whose condition holds. A late message also waits for a pending sequel.
-    pub fn advance(&mut self, has_sequel: bool, cx: &mut PolicyContext<'_, '_>) -> Readiness {
+    /// Ends the faults whose condition holds.
+    pub fn advance(&mut self, cx: &mut PolicyContext<'_, '_>) -> Readiness {
         self.linger(cx);
         let (now, plan) = (cx.now, cx.plan);
         let (nodes, writes) = (cx.executor.nodes(), &cx.executor.acknowledgements);
@@ -121,17 +132,14 @@ impl Pace {
                 .saturating_sub(plan.faults.quiet_from_ns)
                 / 2,
         );
-        let waited_ns = now - self.changed_ns;
+        let waited_ns = now.saturating_sub(self.changed_ns.max(self.disturbed_ns));
         let has_write = writes.has_one_since(self.changed_ns);
         let is_stalled = !writes.has_one_since(now.saturating_sub(STALL_NS));
         let are_back = (0..plan.nodes.len())
             .all(|node| !plan.is_server(node) || nodes.is_serving(node) || nodes.is_paused(node));
-        let is_alone = self
-            .held
-            .iter()
-            .all(|it| it.is_background || it.ending == Ending::Last);
         // An outage with a healthy majority gets the time to become too long.
-        let is_owed = (is_stalled || !has_write) && cx.executor.healthy_majority().is_some();
+        let is_owed = (is_stalled || !has_write)
+            && (now <= self.disturbed_ns || cx.executor.healthy_majority().is_some());
         let is_due = |it: &HeldFault| match it.ending {
             _ if now < it.until_ns => false,
             Ending::Time => true,
@@ -147,10 +155,6 @@ impl Pace {
                 are_back || now - it.until_ns >= patience_ns
             }
             Ending::Restart => nodes.is_serving(it.node) || now - it.until_ns >= patience_ns,
-            Ending::Last => {
-                let is_late = has_write && waited_ns >= (it.until_ns - it.began_ns) / 4;
-                !has_sequel && is_alone && (is_late || waited_ns >= STALL_NS)
-            }
         };
         let mut due = Vec::from_iter(self.held.iter().map(is_due)).into_iter();
         let has_recovered = are_back && has_write && !writes.awaits_reads();
@@ -168,7 +172,7 @@ impl Pace {
             }
         } else if has_recovered {
             Readiness::Ready
-        } else if now >= self.backoff_ns.max(self.changed_ns) + patience_ns {
+        } else if now >= self.backoff_ns.max(now - waited_ns) + patience_ns {
             Readiness::Stuck
         } else if are_back && has_write {
             Readiness::Serving

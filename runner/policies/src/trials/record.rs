@@ -31,6 +31,8 @@ pub struct TrialRecord {
     pub moments: Vec<SeenMoment>,
     /// The faults, in order.
     pub injected: Vec<InjectedStep>,
+    /// The step of each recurring fault. Those are not among the others.
+    pub recurrences: Vec<usize>,
     /// The number of [intervals](SeenMoment::intervals) with some time without faults.
     pub calm_intervals: u32,
     /// The end of its surge, if that was long.

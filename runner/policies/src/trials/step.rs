@@ -51,6 +51,17 @@ impl TrialStep {
             max_skip: 0,
         }
     }
+
+    /// Whether it strikes again and again, beside the turns.
+    pub const fn recurs(self) -> bool {
+        let is_at_call = matches!(self.aim, TrialAim::Call(..));
+        self.fault.is_slight() || is_at_call && matches!(self.fault, TrialFault::CutLink)
+    }
+
+    /// Whether the next step waits for it.
+    pub const fn takes_turn(self) -> bool {
+        !self.is_rare && !self.recurs()
+    }
 }
 
 /// The form in which a tape and a scenario store a step.

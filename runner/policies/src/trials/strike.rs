@@ -30,6 +30,9 @@ const QUICK_RESTART_NS: (u64, u64) = (MS, 64 * MS);
 const WAIT_NS: (u64, u64) = (1_500 * MS, 4_000 * MS);
 /// One in this many outages is brief, and one in as many lets the next steps begin while it lasts.
 const BRIEF_ODDS: u64 = 3;
+/// One in this many lasts through further turns, until the system has taken a number of writes in the range.
+const LASTING_ODDS: u64 = 6;
+const LASTING_WRITES: (u64, u64) = (32, 512);
 
 /// What a fault waits for, once its drawn time is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,8 +44,6 @@ pub(super) enum Ending {
     Writes(u64),
     /// The node's programs are back.
     Restart,
-    /// The system has recovered from the later faults.
-    Last,
 }
 
 /// A fault that has started, and what else has started with it.
@@ -78,10 +79,11 @@ impl HeldFault {
     }
 }
 
-/// Starts a fault of a class at a node, if it can start.
+/// Starts a fault of a class at a node, if it can start. Unless it `is_timed`, the caller has to end it.
 pub(super) fn strike(
     fault: TrialFault,
     node: usize,
+    is_timed: bool,
     cx: &mut PolicyContext<'_, '_>,
 ) -> Option<HeldFault> {
     let (generator, kind) = fault.generator(cx.plan, node)?;
@@ -105,7 +107,8 @@ pub(super) fn strike(
     cx.schedule.victim = outer;
     let mut spec = spec?;
     SEQUENCE.clone_into(&mut spec.name);
-    spec.duration = spec.duration.and(Some((longest_ns, longest_ns).into()));
+    let most_ns = if is_timed { length_ns } else { longest_ns };
+    spec.duration = spec.duration.and(Some((most_ns, most_ns).into()));
     spec.surge = fault.surge_writes().map(|_| WriteSurge { writes: None });
     match fault {
         TrialFault::HOLD => spec = hold(SEQUENCE, length_ns),
@@ -125,7 +128,9 @@ pub(super) fn strike(
     if !cx.try_start_on(node, &spec) {
         return None;
     }
-    let is_cut = kind == FaultKind::Network(NetworkKind::Partition) && ending == Ending::Failover;
+    let is_cut = kind == FaultKind::Network(NetworkKind::Partition)
+        && ending == Ending::Failover
+        && !is_timed;
     if is_cut && cx.stream(STREAM).below(2) == 0 {
         drift_apart(node, generator, &spec, cx);
     }
@@ -134,11 +139,7 @@ pub(super) fn strike(
     Some(HeldFault {
         fault,
         node,
-        // A hold cannot be ended.
-        ids: own
-            .map(|(id, _)| *id)
-            .filter(|_| fault != TrialFault::HOLD)
-            .collect(),
+        ids: own.map(|(id, _)| *id).collect(),
         began_ns: cx.now,
         until_ns: cx.now + length_ns,
         ending,
@@ -170,6 +171,7 @@ fn draw_length(
     let writes = cx.executor.acknowledgements.count();
     let stream = cx.stream(STREAM);
     let (is_brief, is_background) = (stream.below(BRIEF_ODDS) == 0, stream.below(BRIEF_ODDS) == 0);
+    let is_lasting = stream.below(LASTING_ODDS) == 0;
     let is_outage = matches!(
         kind,
         FaultKind::Network(NetworkKind::Partition)
@@ -191,8 +193,13 @@ fn draw_length(
         TrialFault::ERROR | TrialFault::RESET => {
             (draw(QUICK_RESTART_NS).max(4 * MS), Ending::Time, false)
         }
-        TrialFault::LateMessage => (draw(LONG_NS), Ending::Last, false),
+        TrialFault::LateMessage => (draw(LONG_NS), Ending::Time, false),
         TrialFault::Action(_) => (draw(BRIEF_NS), Ending::Time, false),
+        _ if is_outage && is_lasting => (
+            draw(LONG_NS),
+            Ending::Writes(writes + draw(LASTING_WRITES)),
+            true,
+        ),
         _ if is_outage && is_brief => (draw(BRIEF_NS), Ending::Time, false),
         _ if is_outage => (draw(LONG_NS), Ending::Failover, is_background),
         _ if kind.family() == Family::Disk && kind != FaultKind::Disk(DiskKind::DiskSlow) => {
@@ -263,6 +270,7 @@ fn shape(
             let target = one_of(set);
             *split = match shape {
                 Some(shape) => PartitionLayout::Partial { shape, among },
+                None if fault == TrialFault::Split => PartitionLayout::Groups { count: 2, among },
                 None => PartitionLayout::Isolate { target, among },
             };
         }

@@ -4,14 +4,14 @@ use chaosrun_language::scenario::vocab::{Family, FaultKind, NodeKind, ProcessKin
 use chaosrun_vmm::tape::Stream;
 use chaosrun_vmm::trace::CallPhase::{self, After, Before, Flush};
 
-use super::{MomentKind, TrialFault as F};
+use super::{MS, MomentKind, TrialFault as F};
 
 /// The weight of a fault by itself, at a role.
 pub const fn single(fault: F) -> u64 {
     match fault {
         F::Wait | F::EndOfCrashes | F::Heal => 0,
-        F::LateMessage | F::IsolatePeer | F::KillPeer => 0,
-        F::Isolate | F::Action(_) | F::Upgrade | F::NODE_KILL => 24,
+        F::LateMessage | F::IsolatePeer | F::KillPeer | F::PausePeer => 0,
+        F::Isolate | F::Split | F::Action(_) | F::Upgrade | F::NODE_KILL => 24,
         // The volleys during a wait already send as many writes as the smallest overload.
         F::Overload(0) => 0,
         F::Lag(0) => 8,
@@ -44,6 +44,7 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::KILL, Before, 3),
             (F::LongKill, Before, 3),
             (F::KillPeer, Before, 3),
+            (F::PausePeer, Before, 2),
             (F::Isolate, After, 5),
             (F::PAUSE, After, 3),
             (F::POWER_LOSS, After, 2),
@@ -61,7 +62,6 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::KILL, Before, 4),
             (F::HOLD, Before, 2),
             (F::ERROR, Before, 3),
-            (F::Isolate, Before, 2),
             (F::IsolatePeer, Before, 2),
         ],
         MomentKind::Sync => &[
@@ -71,7 +71,7 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::HOLD, Before, 12),
             (F::ERROR, Before, 6),
             (F::PAUSE, After, 5),
-            (F::Isolate, Before, 2),
+            (F::PausePeer, Before, 2),
             (F::KILL, After, 2),
         ],
         MomentKind::Flush => &[(F::POWER_LOSS, Flush(1), 2)],
@@ -99,6 +99,15 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
 pub const ACTION_AT_LINE: u64 = 1;
 /// One in this many faults at a peer does not take the one with which the node has last exchanged a message.
 pub(super) const OTHER_PEER_ODDS: u64 = 3;
+/// The range of the time for which a recurring step rests, at a routine moment and at a rare one.
+pub(super) const RECURRENCE_GAPS_NS: [(u64, u64); 2] =
+    [(250 * MS, 3_000 * MS), (250 * MS, 12_000 * MS)];
+/// It rests at least this many times as long as its fault has lasted.
+pub(super) const RECURRENCE_REST_FACTOR: u64 = 3;
+/// One in this many recurring faults may get a sequel.
+pub(super) const RECURRING_SEQUEL_ODDS: u64 = 3;
+/// The recurring steps of a trial, at routine moments and at rare ones. Each trial draws one of these.
+pub const RECURRING_STEPS: [[u64; 2]; 4] = [[0, 3], [2, 6], [3, 10], [5, 15]];
 /// The further trials that start at the end of a long surge.
 pub const PREFIX_TRIALS: u32 = 3;
 /// One trial in this many has its crashes in its first half, because a restart can repair what another fault
@@ -116,7 +125,7 @@ pub const CROWDS: [u64; 2] = [2, 12];
 pub const YIELD: (u64, u64) = (4, 16);
 /// The range of the turns of a trial. A short one is judged before later faults can repair its damage, and a
 /// long one builds up a history.
-pub const TURNS: (u64, u64) = (5, 20);
+pub const TURNS: (u64, u64) = (2, 16);
 /// One trial in this many has a varied environment.
 pub const VARIED_ODDS: u64 = 3;
 /// Half of the steps of a class stay alone once it has struck this often, and ever more of them later.
@@ -169,9 +178,9 @@ pub(super) const fn sequels(
     match fault {
         // Only a power loss shows whether data has become durable.
         _ if is_at_file => &[
-            (None, 3),
+            (None, 4),
             (Same(F::POWER_LOSS), 5),
-            (Same(F::Blackout), 3),
+            (Same(F::Blackout), 2),
             (Same(F::KILL), 1),
         ],
         F::Wait => &[(None, 1), (Action, 2)],
@@ -179,7 +188,7 @@ pub(super) const fn sequels(
         F::Lag(_) => &[(None, 5), (Same(F::Blackout), 2), (Other(F::KILL), 1)],
         // A message does harm once its sender has moved on.
         F::LateMessage => &[
-            (None, 2),
+            (None, 4),
             (Same(F::KILL), 3),
             (Same(F::Isolate), 2),
             (Same(F::PAUSE), 1),

@@ -7,7 +7,7 @@ mod prefixes;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use chaosrun_language::plan::Plan;
@@ -177,8 +177,10 @@ impl TrialTable {
     /// Counts a finished trial of these `steps`, and returns the number of its new moments. `marks` are its
     /// instructions before each fault, and before its quiet period.
     pub fn finish(&mut self, steps: &[[u32; 4]], record: &TrialRecord, marks: &[u64]) -> u64 {
-        let injected = record.injected.iter().filter_map(|it| steps.get(it.step?));
-        for step in injected.flat_map(|it| TrialStep::try_from(*it)) {
+        let mut struck = BTreeSet::from_iter(record.injected.iter().filter_map(|it| it.step));
+        struck.extend(&record.recurrences);
+        let struck = struck.into_iter().filter_map(|index| steps.get(index));
+        for step in struck.flat_map(|it| TrialStep::try_from(*it)) {
             self.list.count_try(step);
         }
         for (injected, span) in record.injected.iter().zip(marks.windows(2)) {

@@ -51,7 +51,7 @@ impl Search {
         let pending = self.planned.iter().flat_map(|it| &it.tape.hints.trial);
         // The first ones are short, because the search knows few moments yet.
         let turns = log_uniform_over(draws, TURNS.0, TURNS.1)
-            .min(self.branches.saturating_mul(2).saturating_add(TURNS.0));
+            .min(self.branches.saturating_mul(2).saturating_add(2 * TURNS.0));
         self.portfolio
             .trials
             .choose(turns, follows_surge, pending, draws)

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
 use chaosrun_policies::trials::weights::{
-    CROWDS, MAX_SKIPS, PASSING_ODDS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, START_DIVISOR,
-    SURGE_EIGHTHS, TAIL_ODDS, WAITING_EIGHTHS, YIELD,
+    CROWDS, MAX_SKIPS, PASSING_ODDS, RECURRING_STEPS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS,
+    START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_EIGHTHS, YIELD,
 };
 use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
 use chaosrun_vmm::tape::Stream;
@@ -42,9 +42,7 @@ impl Offer {
     fn draw_place(&self, has_tail: bool, draws: &mut Stream) -> u64 {
         let TrialStep { fault, aim, .. } = self.step;
         let is_at_call = matches!(aim, TrialAim::Call(..));
-        let leads_to_crash = fault.is_crash()
-            || is_at_call && matches!(fault, TrialFault::HOLD | TrialFault::ERROR)
-            || fault == TrialFault::LateMessage;
+        let leads_to_crash = fault.is_crash() || is_at_call && fault == TrialFault::ERROR;
         let place = draws.below(if has_tail && leads_to_crash {
             ONE / 2
         } else {
@@ -52,6 +50,7 @@ impl Offer {
         });
         match fault {
             TrialFault::EndOfCrashes => ONE / 2 + 1,
+            _ if self.step.recurs() => 0,
             // Then little else is replayed with it.
             _ if fault.surge_writes().is_some() => 1,
             // A moment that comes once must find its step waiting.
@@ -97,9 +96,22 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         }
     }
 
-    fn singles(&self) -> Vec<Offer> {
+    /// Draws how many recurring interruptions a trial gets, and returns the best.
+    fn recurring_interruptions(&self, draws: &mut Stream) -> Vec<Offer> {
+        let [routine_count, rare_count] = RECURRING_STEPS[draws.below(4) as usize];
+        let interruptions = self.interruptions(true).into_iter();
+        let (rare, routine) = interruptions.partition(|it| it.step.is_rare);
+        [best_for(routine, routine_count), best_for(rare, rare_count)].concat()
+    }
+
+    /// The single faults that recur, or the others.
+    fn singles(&self, recurs: bool) -> Vec<Offer> {
         let yields = self.table.yields();
-        let offers = self.table.singles().map(|(step, weight)| {
+        let singles = self
+            .table
+            .singles()
+            .filter(|(step, _)| step.recurs() == recurs);
+        let offers = singles.map(|(step, weight)| {
             let moments = yields.get(&step.fault.into()).copied().unwrap_or(0);
             let factor = YIELD.0 + moments.min(YIELD.1);
             // Each comes once before most come again. Surges grow instead.
@@ -109,8 +121,8 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         offers.collect()
     }
 
-    /// The best interruption of each moment.
-    fn interruptions(&self) -> Vec<Offer> {
+    /// The best interruption of each moment, among those that recur or among the others.
+    fn interruptions(&self, recurs: bool) -> Vec<Offer> {
         let crowd_of = |it: &KnownMoment| {
             let is_routine = self.table.is_routine(it);
             (it.moment.node, it.moment.kind, is_routine, it.is_in_start)
@@ -120,19 +132,20 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             *crowds.entry(crowd_of(known)).or_default() += 1;
         }
         moments
-            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)]))
+            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)], recurs))
             .collect()
     }
 
     /// The best interruption of a moment, which is one of a `crowd` of its kind.
-    fn interruption(&self, known: &KnownMoment, crowd: u64) -> Option<Offer> {
+    fn interruption(&self, known: &KnownMoment, crowd: u64, recurs: bool) -> Option<Offer> {
         let table = self.table;
         let is_rare = !table.is_routine(known);
         let chance = match is_rare {
             true => table.chance_of(known),
             false => ONE,
         };
-        let steps = Vec::from_iter(table.interruptions(known));
+        let steps = table.interruptions(known);
+        let steps = Vec::from_iter(steps.filter(|(step, _)| step.recurs() == recurs));
         let tries: u64 = steps
             .iter()
             .map(|(step, _)| self.tries(*step, chance))
@@ -240,7 +253,7 @@ impl TrialTable {
             *ranking.pending.entry(key_of(step)).or_default() += 1;
         }
         let (mut rare, routine): (Vec<_>, Vec<_>) = ranking
-            .interruptions()
+            .interruptions(false)
             .into_iter()
             .partition(|it| it.step.is_rare);
         let eighths = WAITING_EIGHTHS[draws.below(4) as usize];
@@ -248,8 +261,10 @@ impl TrialTable {
         let (all_turns, turns) = (turns, turns - waits);
         let mut offers = best_for(routine, turns * (8 - SINGLE_EIGHTHS) / 8);
 
+        let mut recurring_singles = ranking.singles(true);
+        recurring_singles.retain(|_| draws.below(2) == 0);
         let (surges, singles): (Vec<_>, Vec<_>) = ranking
-            .singles()
+            .singles(false)
             .into_iter()
             .partition(|it| it.step.fault.surge_writes().is_some());
         offers.extend(best_for(
@@ -264,6 +279,8 @@ impl TrialTable {
 
         rare.retain(|_| draws.below(PASSING_ODDS) != 0);
         offers.extend(best_for(rare, all_turns + waits));
+        offers.extend(recurring_singles);
+        offers.extend(ranking.recurring_interruptions(draws));
         let has_tail = draws.below(TAIL_ODDS) == 0;
         let markers = std::iter::repeat_n(TrialFault::Wait, waits as usize)
             .chain(has_tail.then_some(TrialFault::EndOfCrashes));

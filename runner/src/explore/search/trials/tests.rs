@@ -193,7 +193,8 @@ fn endless_messages_leave_room_for_other_moments() {
 #[test]
 fn four_islands_interrupt_four_times_as_many_rare_moments_as_one_search() {
     let rare = |mut table: TrialTable, seed| {
-        let mut struck = run(&mut table, seed, (8, 100), |_| 1_000);
+        // The list must be long enough for all four.
+        let mut struck = run(&mut table, seed, (8, 240), |_| 1_000);
         struck.retain(|step| step.is_rare);
         distinct(&struck)
     };

@@ -1,0 +1,66 @@
+//! Recurring steps. A fault of one connection, call or clock takes no server out and costs almost nothing, so
+//! it strikes again and again beside the turns. It then also meets each reaction to those.
+
+use chaosrun_faults::log_uniform_over;
+
+use super::weights::{RECURRENCE_GAPS_NS, RECURRENCE_REST_FACTOR, RECURRING_SEQUEL_ODDS};
+use super::{MAX_STRIKES, STREAM, TrialAim, TrialPolicy, strike};
+use crate::PolicyContext;
+
+/// A recurring step that is not waiting for its moment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RestingStep {
+    index: usize,
+    /// When its last fault ends. A later write must succeed, so that it cannot keep a system from recovering.
+    ends_ns: u64,
+    until_ns: u64,
+}
+
+impl TrialPolicy {
+    pub(super) fn rest_step(&mut self, index: usize, ends_ns: u64, cx: &mut PolicyContext<'_, '_>) {
+        let (least_ns, most_ns) = RECURRENCE_GAPS_NS[usize::from(self.steps[index].is_rare)];
+        let gap_ns = log_uniform_over(cx.stream(STREAM), least_ns, most_ns);
+        self.resting.push(RestingStep {
+            index,
+            ends_ns,
+            until_ns: ends_ns + gap_ns.max(RECURRENCE_REST_FACTOR * (ends_ns - cx.now)),
+        });
+    }
+
+    /// Lets the steps that have rested for long enough wait for their moments again.
+    pub(super) fn wake_steps(&mut self, cx: &mut PolicyContext<'_, '_>) {
+        if self.is_suspended(cx) || self.pace.is_finishing() {
+            return;
+        }
+        let writes = &cx.executor.acknowledgements;
+        let is_due =
+            |it: &mut RestingStep| cx.now >= it.until_ns && writes.has_one_since(it.ends_ns);
+        for RestingStep { index, .. } in Vec::from_iter(self.resting.extract_if(.., is_due)) {
+            let step = self.steps[index];
+            if let TrialAim::Call(..) = step.aim {
+                let is_for_all = step.is_rare || cx.stream(STREAM).below(2) == 0;
+                self.arm(index, is_for_all, cx);
+            } else if let Some(node) = cx.draw_in_role(step) {
+                self.recur(index, node, cx);
+            }
+        }
+    }
+
+    pub(super) fn recur(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
+        if self.recurrences.len() >= MAX_STRIKES {
+            return;
+        }
+        let Some(strike) = strike::strike(self.steps[index].fault, node, true, cx) else {
+            return self.rest_step(index, cx.now, cx);
+        };
+        self.recurrences.push(index);
+        self.recorder.cause.get_or_insert(strike.fault);
+        self.rest_step(index, strike.until_ns, cx);
+        if matches!(self.steps[index].aim, TrialAim::Call(..)) {
+            self.pace.disturb(strike.until_ns);
+        }
+        if self.sequel.is_none() && cx.stream(STREAM).below(RECURRING_SEQUEL_ODDS) == 0 {
+            self.draw_sequel(&strike, true, cx);
+        }
+    }
+}
