@@ -29,7 +29,7 @@ pub const WARM_UP_NS: u64 = 250_000_000;
 const COUNT_EVERY_NS: u64 = 10_000_000;
 
 /// The time tells the faults of the environment from others, because a finding does not keep their source.
-/// Slight faults can overlap without end, and the workload would then never hear that a system has healed.
+/// Faults of clocks and connections can overlap without end, so with bursts no system would count as healed.
 pub(crate) fn needs_burst(plan: &Plan, began_ns: u64, fault: &InjectedFault) -> bool {
     use OperationFaultKind::{ConnectionHold, ConnectionReset};
     let is_slight = matches!(

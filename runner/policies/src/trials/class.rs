@@ -134,7 +134,7 @@ impl TrialFault {
         )
     }
 
-    /// Whether it takes nothing from any server.
+    /// Whether it affects only one connection, call or date, and takes no server out.
     pub(super) const fn is_slight(self) -> bool {
         matches!(
             self,

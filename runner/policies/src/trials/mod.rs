@@ -2,7 +2,7 @@
 //!
 //! The steps take turns. One with a routine moment waits for that, and the next follows once the system has
 //! recovered. One with a rare moment lies in wait for the rest of the timeline, and so interrupts the
-//! reaction to some other step. Slight faults recur beside the turns. Many faults get a sequel.
+//! reaction to some other step. Faults that take no server out recur. Many faults get a sequel.
 
 mod class;
 mod moments;
