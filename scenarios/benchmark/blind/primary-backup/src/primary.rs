@@ -12,8 +12,8 @@ use crate::server::{Server, State};
 use crate::storage::Storage;
 use crate::store::Write;
 
-/// How long a request waits for the lease, and then for its commit.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a request waits for the lease, and then for its commit. That can take two slow syncs.
+const PATIENCE: Duration = Duration::from_millis(500);
 
 /// What the primary knows of a backup.
 pub struct Progress {
