@@ -265,6 +265,18 @@ mod tests {
     }
 
     #[test]
+    fn volleys_follow_a_failover_until_the_next_fault() {
+        let pacer = pacer(2);
+        pacer.begin(BurstCause::Fault);
+        assert_eq!(pacer.busy_spell(), None);
+        let sent = Instant::now();
+        pacer.on_write(sent);
+        assert!(pacer.busy_spell().unwrap().start > sent + FAILOVER_DELAY);
+        pacer.begin(BurstCause::Fault);
+        assert_eq!(pacer.busy_spell(), None);
+    }
+
+    #[test]
     fn witnesses_read_at_a_failover_and_further_workers_stay_in_reserve() {
         let pacer = pacer(4);
         let take = || [0, 1, 2, 3].map(|worker| pacer.take_operation(worker));

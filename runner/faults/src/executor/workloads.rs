@@ -32,13 +32,13 @@ const COUNT_EVERY_NS: u64 = 10_000_000;
 /// Faults of clocks and connections can overlap without end, so with bursts no system would count as healed.
 pub(crate) fn needs_burst(plan: &Plan, began_ns: u64, fault: &InjectedFault) -> bool {
     use OperationFaultKind::{ConnectionHold, ConnectionReset};
-    let is_slight = matches!(
+    let is_of_clock_or_connection = matches!(
         FaultKind::from_name(&fault.name),
         Some(FaultKind::Clock(_) | FaultKind::Operation(ConnectionHold | ConnectionReset))
     );
     began_ns >= WARM_UP_NS
         && fault.class != Family::Action.name()
-        && !(is_slight && plan.has(ModelRule::SparseBursts))
+        && !(is_of_clock_or_connection && plan.has(ModelRule::SparseBursts))
 }
 
 impl<'p> FaultExecutor<'p> {
@@ -164,5 +164,33 @@ impl NodeControl<'_> {
                 self.send_to_init(self.index.workload_node(), action);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_language::plan::sample_plan;
+
+    use super::*;
+
+    #[test]
+    fn only_released_models_have_bursts_at_faults_of_clocks_and_connections() {
+        let bursts = |model: &str| {
+            let text =
+                format!("scenario s schema=1 {{ {model} guest g binary=g; node n {{ guest g }} }}");
+            let faults = [
+                ("clock-skew", "clock"),
+                ("connection-hold", "operation"),
+                ("pause", "node"),
+            ];
+            faults.map(|(name, class)| {
+                let fault = InjectedFault::new(name, class, &["n"]);
+                needs_burst(&sample_plan(&text), WARM_UP_NS, &fault)
+            })
+        };
+        assert_eq!(
+            (bursts(""), bursts("model 4;")),
+            ([false, false, true], [true; 3])
+        );
     }
 }

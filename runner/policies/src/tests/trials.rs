@@ -4,7 +4,7 @@ use super::replay::trapped_call;
 use super::*;
 use crate::trials::{MomentKind, TrialAim, TrialFault, TrialRecord, TrialStep};
 use chaosrun_language::scenario::vocab::ClockKind;
-use chaosrun_vmm::trace::CallPhase;
+use chaosrun_vmm::trace::{CallPhase, TRAP_STOP_NS};
 use chaosrun_vmm::world::OperationCommand;
 
 fn promising(tolerates: &str) -> Plan {
@@ -76,6 +76,21 @@ fn serving_from(from_ns: u64) -> impl Fn(&mut FaultInjector<'_>, u64) {
         if at >= from_ns || at < 200 * MS {
             injector.executor.acknowledgements.on_success(at);
         }
+    }
+}
+
+/// Lets a node make the call of a trap that has been armed since the last deadline, and still is.
+fn fire_a_trap(injector: &mut FaultInjector<'_>, at: u64) {
+    let mut armed = BTreeMap::new();
+    for operation in injector.take_operations() {
+        match operation {
+            OperationCommand::ArmTrap { id, node, .. } => _ = armed.insert(id, node),
+            OperationCommand::Disarm { id } => _ = armed.remove(&id),
+            _ => {}
+        }
+    }
+    if let Some((id, node)) = armed.pop_first() {
+        injector.input(|it, _| it.on_trap(at, trapped_call(at, node, id)));
     }
 }
 
@@ -178,7 +193,7 @@ fn an_interruption_that_is_alone_keeps_others_out_of_its_reaction() {
 }
 
 #[test]
-fn a_slight_fault_recurs_beside_the_turns_but_only_while_writes_succeed() {
+fn a_local_fault_recurs_beside_the_turns_but_only_while_writes_succeed() {
     let skew = single(TrialFault::Kind(FaultKind::Clock(ClockKind::ClockSkew)));
     let hold = TrialStep::new(TrialFault::HOLD, 0, TrialAim::Call(7, CallPhase::Before));
     let plan = promising(r#"clock-skew="1s""#);
@@ -190,12 +205,7 @@ fn a_slight_fault_recurs_beside_the_turns_but_only_while_writes_succeed() {
                 if at < serves_until_ns {
                     injector.executor.acknowledgements.on_success(at);
                 }
-                for operation in injector.take_operations() {
-                    if let OperationCommand::ArmTrap { id, node, .. } = operation {
-                        injector.input(|it, _| it.on_trap(at, trapped_call(at, node, id)));
-                        break;
-                    }
-                }
+                fire_a_trap(injector, at);
             });
             assert_eq!(trial.record.recurrences.len(), trial.starts_of(name).len());
             trial.starts_of(name)
@@ -206,6 +216,85 @@ fn a_slight_fault_recurs_beside_the_turns_but_only_while_writes_succeed() {
             assert!(late.count() <= 1, "{name} {seed}");
         }
     }
+}
+
+#[test]
+fn faults_at_routine_calls_leave_a_system_most_of_its_time() {
+    let hold = |site| TrialStep::new(TrialFault::HOLD, 0, TrialAim::Call(site, CallPhase::Before));
+    let mut steps = Vec::from_iter((0..8).map(hold));
+    steps.push(single(TrialFault::EndOfCrashes));
+    steps.extend([single(TrialFault::Wait); 6]);
+    for seed in 0..10 {
+        let trial = trial(&promising(""), seed, &steps, |injector, at| {
+            serving_from(0)(injector, at);
+            fire_a_trap(injector, at);
+        });
+        let holds = trial
+            .stages
+            .iter()
+            .filter(|(_, stage, _)| *stage == FaultTransition::Begin);
+        let holds = Vec::from_iter(holds.map(|(at, _, it)| (*at, it.max_duration_ns.unwrap())));
+        // A second trap can stop a node before the first has struck.
+        let (stops, holds): (Vec<_>, Vec<_>) =
+            holds.into_iter().partition(|it| it.1 == TRAP_STOP_NS);
+        assert!(holds.len() >= 2.max(stops.len()), "{holds:?} {stops:?}");
+        for [(began_ns, length_ns), (next_ns, _)] in holds.array_windows() {
+            assert!(*next_ns >= began_ns + 4 * length_ns, "{holds:?}");
+        }
+        let (began_ns, length_ns) = holds[holds.len() - 1];
+        assert!(began_ns + length_ns <= trial.quiet_ns, "{holds:?}");
+    }
+}
+
+#[test]
+fn a_split_can_leave_several_servers_on_each_side() {
+    let smaller_side = |seed| {
+        let trial = trial(
+            &promising(""),
+            seed,
+            &[single(TrialFault::Split)],
+            serving_from(0),
+        );
+        let sides = trial.stages[0].2.details.named["sides"].as_array().unwrap();
+        assert_eq!(sides.len(), 2);
+        sides
+            .iter()
+            .map(|side| side.as_array().unwrap().len())
+            .min()
+    };
+    assert_eq!(
+        BTreeSet::from_iter((0..20).flat_map(smaller_side)),
+        [1, 2].into()
+    );
+}
+
+#[test]
+fn the_pause_of_a_peer_spares_the_node_that_has_the_moment() {
+    let step = TrialStep::new(TrialFault::PausePeer, 0, TrialAim::Line(7));
+    for seed in 0..20 {
+        let steps = [step, single(TrialFault::Wait)];
+        let trial = trial(&promising(""), seed, &steps, |injector, at| {
+            serving_from(0)(injector, at);
+            if at == 510 * MS {
+                let (text, rare_class) = ("a line", Some(7 << 32));
+                injector.observe(Some(at), 2, GuestOutput::Activity { text, rare_class });
+            }
+        });
+        let (.., first) = &trial.stages[0];
+        assert!(
+            first.name == "pause" && first.affected_nodes != ["n3"],
+            "{first:?}"
+        );
+    }
+}
+
+#[test]
+fn some_outages_last_for_many_writes() {
+    // An outage that waits only for a failover ends within 3 s and a tick here.
+    let steps = [single(TrialFault::Isolate)];
+    let trials = (0..100).map(|seed| trial(&promising(""), seed, &steps, serving_from(0)));
+    let mut alone = trials.filter(|it| it.record.injected.len() == 1);
+    assert!(alone.any(|it| it.stages[1].0 - it.stages[0].0 > 4 * S));
 }
 
 #[test]

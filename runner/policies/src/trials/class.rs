@@ -135,7 +135,7 @@ impl TrialFault {
     }
 
     /// Whether it affects only one connection, call or date, and takes no server out.
-    pub(super) const fn is_slight(self) -> bool {
+    pub(super) const fn is_local(self) -> bool {
         matches!(
             self,
             Self::RESET

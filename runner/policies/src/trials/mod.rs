@@ -72,6 +72,8 @@ pub struct TrialPolicy {
     /// The steps whose traps are disarmed [for now](Self::is_suspended).
     suspended: Vec<usize>,
     resting: Vec<RestingStep>,
+    /// Until when all recurring steps at routine calls rest.
+    routine_rest_ns: u64,
     /// Whether the waiting steps leave the system alone until the next turn.
     is_sheltered: bool,
     /// Whether the time for crashes is over.
@@ -275,7 +277,10 @@ impl TrialPolicy {
         self.recorder.set_calm(cx.now, self.pace.is_calm());
         if !self.is_suspended(cx) {
             for index in std::mem::take(&mut self.suspended) {
-                self.arm(index, true, cx);
+                match self.steps[index].recurs() {
+                    true => self.postpone_step(index),
+                    false => self.arm(index, true, cx),
+                }
             }
         } else {
             self.suspended
@@ -316,7 +321,7 @@ impl TrialPolicy {
     fn start_waiting_steps(&mut self, cx: &mut PolicyContext<'_, '_>) {
         while let Some(step) = self.steps.get(self.next).filter(|it| !it.takes_turn()) {
             match step.aim {
-                _ if step.recurs() => self.rest_step(self.next, cx.now, cx),
+                _ if step.recurs() => self.start_recurring(self.next, cx),
                 TrialAim::Line(_) => self.lines.push(self.next),
                 TrialAim::Call(..) => self.arm(self.next, true, cx),
                 TrialAim::Leader | TrialAim::Follower => return,
@@ -331,7 +336,7 @@ impl TrialPolicy {
         self.start_waiting_steps(cx);
         let index = self.next;
         let Some(&step) = self.steps.get(index) else {
-            if self.pace.finish() {
+            if self.pace.finish(cx.now) {
                 cx.move_quiet_period(cx.now + 1);
             }
             return;

@@ -98,7 +98,9 @@ pub struct SeenMoment {
     pub moment: Moment,
     /// The last fault before it first came.
     pub cause: Option<TrialFault>,
-    /// Whether its server was starting then.
+    /// Whether it has also come without a fault, while the trial only waited.
+    pub is_uncaused: bool,
+    /// Whether its server was starting when it first came.
     pub is_in_start: bool,
     /// The quarters of a second in which it came. A loop is only one chance to interrupt it.
     pub intervals: u32,
@@ -166,6 +168,7 @@ impl MomentRecorder {
         let first = SeenMoment {
             moment,
             cause: self.cause,
+            is_uncaused: false,
             is_in_start,
             intervals: 0,
             calm_intervals: 0,
@@ -177,6 +180,7 @@ impl MomentRecorder {
             .entry(moment)
             .or_insert((first, Default::default()));
         let last_ns = self.last_ns.insert((node, moment), cx.now);
+        seen.is_uncaused |= self.cause.is_none() && self.is_calm;
         seen.occurrences = seen.occurrences.saturating_add(1);
         seen.rows += u32::from(last_ns.is_none_or(|ns| cx.now >= ns + ROW_GAP_NS));
         all.add(cx.now);

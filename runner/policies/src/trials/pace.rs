@@ -59,6 +59,10 @@ impl Pace {
         self.disturbed_ns = self.disturbed_ns.max(until_ns);
     }
 
+    pub const fn is_disturbed(&self, now: u64) -> bool {
+        now < self.disturbed_ns
+    }
+
     pub const fn is_finishing(&self) -> bool {
         self.is_finishing
     }
@@ -93,10 +97,10 @@ impl Pace {
     }
 
     /// Lets no further step begin while a fault lasts. Returns whether none does.
-    pub fn finish(&mut self) -> bool {
+    pub fn finish(&mut self, now: u64) -> bool {
         self.is_finishing = true;
         self.held.iter_mut().for_each(|it| it.is_background = false);
-        self.held.is_empty()
+        self.held.is_empty() && !self.is_disturbed(now)
     }
 
     /// Ends the faults that are `due`, and returns whether there were any.

@@ -52,10 +52,14 @@ impl TrialStep {
         }
     }
 
+    /// Whether it waits for a system call.
+    pub const fn is_at_call(self) -> bool {
+        matches!(self.aim, TrialAim::Call(..))
+    }
+
     /// Whether it strikes again and again, beside the turns.
     pub const fn recurs(self) -> bool {
-        let is_at_call = matches!(self.aim, TrialAim::Call(..));
-        self.fault.is_slight() || is_at_call && matches!(self.fault, TrialFault::CutLink)
+        self.fault.is_local() || self.is_at_call() && matches!(self.fault, TrialFault::CutLink)
     }
 
     /// Whether the next step waits for it.

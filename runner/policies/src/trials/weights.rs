@@ -39,7 +39,7 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::Isolate, Before, 4),
             (F::CutLink, Before, 6),
             (F::RESET, Before, 6),
-            (F::LateMessage, Before, 5),
+            (F::LateMessage, Before, 10),
             (F::HOLD, Before, 2),
             (F::KILL, Before, 3),
             (F::LongKill, Before, 3),
@@ -68,7 +68,7 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::KILL, Before, 5),
             (F::LongKill, Before, 3),
             (F::POWER_LOSS, Before, 2),
-            (F::HOLD, Before, 12),
+            (F::HOLD, Before, 8),
             (F::ERROR, Before, 6),
             (F::PAUSE, After, 5),
             (F::PausePeer, Before, 2),
@@ -133,12 +133,14 @@ pub const SEQUEL_HALF_LIFE: u64 = 24;
 /// A moment of a server's start has only crashes and errors, with their weights divided by this. Any other
 /// fault would merely make the restart longer.
 pub const START_DIVISOR: u64 = 3;
+/// The least and the most trials that mostly wait, in sixths.
+pub const WAITING_SIXTHS: (u64, u64) = (1, 3);
+/// Those have a fault in one of this many turns, and the others have as few waits.
+pub const MINOR_TURN_ODDS: u64 = 8;
 /// The share of a trial's turns that go to single faults, in eighths.
 pub const SINGLE_EIGHTHS: u64 = 2;
 /// What its surges may cost besides, in eighths of its turns.
 pub const SURGE_EIGHTHS: u64 = 6;
-/// The eighths of its turns in which it only waits. Each trial draws one of these.
-pub const WAITING_EIGHTHS: [u64; 4] = [0, 1, 2, 5];
 
 /// The fault that follows another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

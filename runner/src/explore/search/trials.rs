@@ -44,6 +44,8 @@ struct KnownMoment {
     /// Those in which it came, and all intervals in which it did.
     seen: TrialCount,
     intervals: u64,
+    /// The trials in which it [came without a fault](SeenMoment::is_uncaused).
+    uncaused: u32,
     /// See [`SeenMoment::occurrences`].
     occurrences: u64,
     rows: u64,
@@ -203,6 +205,7 @@ impl TrialTable {
                 before: self.finished,
                 seen: TrialCount::default(),
                 intervals: 0,
+                uncaused: 0,
                 occurrences: 0,
                 rows: 0,
             };
@@ -212,6 +215,7 @@ impl TrialTable {
             self.moments.insert(key, known);
         }
         if let Some(known) = self.moments.get_mut(&key) {
+            known.uncaused = known.uncaused.saturating_add(seen.is_uncaused.into());
             known.seen.add(seen.calm_intervals);
             known.intervals = known.intervals.saturating_add(seen.intervals.into());
             known.occurrences = known.occurrences.saturating_add(seen.occurrences.into());

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
 use chaosrun_policies::trials::weights::{
-    CROWDS, MAX_SKIPS, PASSING_ODDS, RECURRING_STEPS, SEQUEL_HALF_LIFE, SINGLE_EIGHTHS,
-    START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_EIGHTHS, YIELD,
+    CROWDS, MAX_SKIPS, MINOR_TURN_ODDS, PASSING_ODDS, RECURRING_STEPS, SEQUEL_HALF_LIFE,
+    SINGLE_EIGHTHS, START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_SIXTHS, YIELD,
 };
 use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
 use chaosrun_vmm::tape::Stream;
@@ -20,6 +20,8 @@ use crate::explore::tree::TreeNodeId;
 const ONE: u64 = 256;
 /// A moment is routine if it comes in one of this many intervals without faults.
 const ROUTINE_ODDS: u32 = 4;
+/// A moment is part of a system's own work if it needs no fault in more than one of this many trials.
+const OWN_WORK_ODDS: u32 = 6;
 /// A moment is seldom up to this [frequency](TrialTable::frequency_of).
 const SELDOM: u64 = 3 * ONE / 2;
 /// An island takes the entries of another only if they are this many times better than its own.
@@ -35,14 +37,15 @@ struct Offer {
     cost: u64,
     /// The intervals of a trial in which its moment comes.
     frequency: u64,
+    /// Whether that moment is [the system's own work](TrialTable::is_own_work).
+    is_own_work: bool,
 }
 
 impl Offer {
     /// Draws how far into its trial the step comes, up to [`ONE`].
     fn draw_place(&self, has_tail: bool, draws: &mut Stream) -> u64 {
-        let TrialStep { fault, aim, .. } = self.step;
-        let is_at_call = matches!(aim, TrialAim::Call(..));
-        let leads_to_crash = fault.is_crash() || is_at_call && fault == TrialFault::ERROR;
+        let fault = self.step.fault;
+        let leads_to_crash = fault.is_crash() || fault == TrialFault::ERROR;
         let place = draws.below(if has_tail && leads_to_crash {
             ONE / 2
         } else {
@@ -93,15 +96,30 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             rank: factors.into_iter().fold(cost, u64::saturating_mul) / weight.max(1),
             cost: cost * chance,
             frequency: 0,
+            is_own_work: false,
         }
     }
 
-    /// Draws how many recurring interruptions a trial gets, and returns the best.
-    fn recurring_interruptions(&self, draws: &mut Stream) -> Vec<Offer> {
+    /// The interruptions that take no turn, in a trial with this many `turns` and `waits` among them.
+    fn waiting_interruptions(&self, turns: u64, waits: u64, draws: &mut Stream) -> Vec<Offer> {
+        let [mut once, mut recurring] = [false, true].map(|recurs| self.interruptions(recurs));
+        once.retain(|it| it.step.is_rare && draws.below(PASSING_ODDS) != 0);
+        let mut offers = Vec::new();
+        if 2 * waits > turns {
+            // Each wait gets one. With more, those at the first steps of the work would always abort it.
+            for pool in [&mut once, &mut recurring] {
+                offers.extend(pool.extract_if(.., |it| it.is_own_work));
+            }
+            offers.sort_by_key(|it| it.rank);
+            offers.truncate(waits as usize);
+        }
+        let faults = turns + waits - 2 * offers.len() as u64;
         let [routine_count, rare_count] = RECURRING_STEPS[draws.below(4) as usize];
-        let interruptions = self.interruptions(true).into_iter();
-        let (rare, routine) = interruptions.partition(|it| it.step.is_rare);
-        [best_for(routine, routine_count), best_for(rare, rare_count)].concat()
+        let (rare, routine) = recurring.into_iter().partition(|it| it.step.is_rare);
+        offers.extend(best_for(once, faults.max(turns / 2)));
+        offers.extend(best_for(routine, routine_count));
+        offers.extend(best_for(rare, rare_count * faults / (turns + waits)));
+        offers
     }
 
     /// The single faults that recur, or the others.
@@ -115,7 +133,7 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             let moments = yields.get(&step.fault.into()).copied().unwrap_or(0);
             let factor = YIELD.0 + moments.min(YIELD.1);
             // Each comes once before most come again. Surges grow instead.
-            let least = step.fault.surge_writes().map_or(ONE / 16, |_| ONE / 3);
+            let least = step.fault.surge_writes().map_or(ONE / 16, |_| ONE / 8);
             self.offer(step, weight * ONE * factor / YIELD.0, ONE, least)
         });
         offers.collect()
@@ -170,6 +188,7 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
                 .into_iter()
                 .fold(best.rank / ONE, u64::saturating_mul),
             frequency: frequency / ONE,
+            is_own_work: table.is_own_work(known),
             ..best
         })
     }
@@ -191,6 +210,11 @@ impl TrialTable {
     fn is_routine(&self, known: &KnownMoment) -> bool {
         let intervals = (self.finished.calm_intervals).saturating_sub(known.before.calm_intervals);
         known.seen.calm_intervals > intervals / ROUTINE_ODDS
+    }
+
+    /// Whether a moment is a step of work that the system does now and then by itself, such as a checkpoint.
+    fn is_own_work(&self, known: &KnownMoment) -> bool {
+        known.uncaused > known.seen.trials / OWN_WORK_ODDS && !self.is_routine(known)
     }
 
     /// The trials that have finished since a moment first came.
@@ -227,6 +251,20 @@ impl TrialTable {
         yields
     }
 
+    /// The share of the untried interruptions that are of the system's own work, in [fixed point](ONE).
+    /// Faults keep a system from that work, so about as many trials mostly wait for it.
+    fn own_work_share(&self) -> u64 {
+        let (mut own, mut all) = (0, 1);
+        for known in self.moments.values() {
+            let steps = self.interruptions(known);
+            let untried = steps.filter(|(step, _)| self.list.tries(key_of(*step)) == 0);
+            let weight: u64 = untried.map(|(_, weight)| weight).sum();
+            all += weight;
+            own += weight * u64::from(self.is_own_work(known));
+        }
+        ONE * own / all
+    }
+
     /// Takes a turn at the end of a surge whose reaction has untried interruptions, if there is one. Returns
     /// that state with the cost of its replay.
     pub fn take_prefix(&mut self) -> Option<(TreeNodeId, u64)> {
@@ -252,13 +290,17 @@ impl TrialTable {
         for step in pending.flat_map(|it| TrialStep::try_from(*it)) {
             *ranking.pending.entry(key_of(step)).or_default() += 1;
         }
-        let (mut rare, routine): (Vec<_>, Vec<_>) = ranking
-            .interruptions(false)
-            .into_iter()
-            .partition(|it| it.step.is_rare);
-        let eighths = WAITING_EIGHTHS[draws.below(4) as usize];
-        let waits = (turns * eighths + draws.below(8)) / 8;
+        let share =
+            (self.own_work_share()).clamp(ONE * WAITING_SIXTHS.0 / 6, ONE * WAITING_SIXTHS.1 / 6);
+        let few = (turns + draws.below(MINOR_TURN_ODDS)) / MINOR_TURN_ODDS;
+        let waits = if draws.below(ONE) < share {
+            turns - few
+        } else {
+            few
+        };
         let (all_turns, turns) = (turns, turns - waits);
+        let mut routine = ranking.interruptions(false);
+        routine.retain(|it| !it.step.is_rare);
         let mut offers = best_for(routine, turns * (8 - SINGLE_EIGHTHS) / 8);
 
         let mut recurring_singles = ranking.singles(true);
@@ -269,18 +311,16 @@ impl TrialTable {
             .partition(|it| it.step.fault.surge_writes().is_some());
         offers.extend(best_for(
             singles,
-            turns.saturating_sub(offers.len() as u64).max(1),
+            turns.saturating_sub(offers.len() as u64).max(turns.min(1)),
         ));
         let surge = surges.into_iter().min_by_key(|it| it.rank);
         let surge = surge.filter(|_| !follows_surge);
         offers.extend(
-            surge.filter(|it| draws.below(it.cost) < turns * UNIT * ONE * SURGE_EIGHTHS / 8),
+            surge.filter(|it| draws.below(it.cost) < all_turns * UNIT * ONE * SURGE_EIGHTHS / 8),
         );
 
-        rare.retain(|_| draws.below(PASSING_ODDS) != 0);
-        offers.extend(best_for(rare, all_turns + waits));
         offers.extend(recurring_singles);
-        offers.extend(ranking.recurring_interruptions(draws));
+        offers.extend(ranking.waiting_interruptions(all_turns, waits, draws));
         let has_tail = draws.below(TAIL_ODDS) == 0;
         let markers = std::iter::repeat_n(TrialFault::Wait, waits as usize)
             .chain(has_tail.then_some(TrialFault::EndOfCrashes));
@@ -289,6 +329,7 @@ impl TrialTable {
             rank: 0,
             cost: 0,
             frequency: 0,
+            is_own_work: false,
         }));
         offers.truncate(MAX_TRIAL_STEPS);
         offers.sort_by_cached_key(|it| it.draw_place(has_tail, draws));

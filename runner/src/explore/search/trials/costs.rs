@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A surge costs as much as another fault for each of this many writes. Other faults interrupt it, so that
 /// cannot be measured.
-const WRITES_PER_FAULT: u64 = 24;
+const WRITES_PER_FAULT: u64 = 48;
 /// The cost of an ordinary fault.
 pub(super) const UNIT: u64 = 16;
 

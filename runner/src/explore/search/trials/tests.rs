@@ -36,6 +36,7 @@ fn run(
         let seen = |kind, id, calm_intervals| SeenMoment {
             moment: Moment { node: 0, kind, id },
             cause: (calm_intervals == 0).then_some(TrialFault::Isolate),
+            is_uncaused: false,
             is_in_start: false,
             intervals: 1 + calm_intervals,
             calm_intervals,
@@ -141,6 +142,7 @@ fn the_end_of_a_surge_serves_several_trials_once_it_has_shown_a_new_reaction() {
             id: 7,
         },
         cause: Some(lag),
+        is_uncaused: false,
         is_in_start: false,
         intervals: 1,
         calm_intervals: 0,
@@ -166,10 +168,42 @@ fn the_end_of_a_surge_serves_several_trials_once_it_has_shown_a_new_reaction() {
 }
 
 #[test]
+fn trials_wait_more_for_a_system_that_has_work_of_its_own() {
+    let waits = |is_uncaused| {
+        let seen = |id| SeenMoment {
+            moment: Moment {
+                node: 0,
+                kind: MomentKind::Sync,
+                id,
+            },
+            cause: None,
+            is_uncaused,
+            is_in_start: false,
+            intervals: 1,
+            calm_intervals: 0,
+            occurrences: 1,
+            rows: 1,
+        };
+        let record = TrialRecord {
+            moments: (0..20).map(seen).collect(),
+            ..TrialRecord::default()
+        };
+        let (mut table, mut draws) = (table(), Tape::new(1).stream("test"));
+        table.finish(&[], &record, &[]);
+        let steps = (0..200).flat_map(|_| table.choose(TURNS, false, [].iter(), &mut draws));
+        let steps = steps.flat_map(TrialStep::try_from);
+        steps.filter(|it| it.fault == TrialFault::Wait).count()
+    };
+    let (own, caused) = (waits(true), waits(false));
+    assert!(caused > 0 && 2 * own > 3 * caused, "{own} and {caused}");
+}
+
+#[test]
 fn endless_messages_leave_room_for_other_moments() {
     let seen = |kind, id| SeenMoment {
         moment: Moment { node: 0, kind, id },
         cause: None,
+        is_uncaused: false,
         is_in_start: false,
         intervals: 1,
         calm_intervals: 0,
