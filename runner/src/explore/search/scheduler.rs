@@ -27,6 +27,10 @@ const RATE_SCALE: u64 = 1 << 16;
 const RATE_WINDOW: u64 = 16;
 /// A stage whose every branch finds something new gets this many further shares.
 const NOVELTY_BONUS: u64 = 3;
+/// Trials find more than other stages at first. After this many instructions, about a CPU minute, they are
+/// charged this many times their cost, because dense timelines have sequences of faults that they lack.
+const TRIALS_HEAD_START: u64 = 16_000_000_000;
+const LATE_TRIAL_FACTOR: u64 = 6;
 
 /// What a branch gave in return for its cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,7 +183,10 @@ impl StageScheduler {
             0
         };
         account.novelty_rate = (account.novelty_rate * (RATE_WINDOW - 1) + news) / RATE_WINDOW;
-        let price = cost / (RATE_SCALE + NOVELTY_BONUS * account.novelty_rate) * RATE_SCALE;
+        let price = match account.stage == StageId::Trials && account.cost > TRIALS_HEAD_START {
+            true => cost.saturating_mul(LATE_TRIAL_FACTOR),
+            false => cost / (RATE_SCALE + NOVELTY_BONUS * account.novelty_rate) * RATE_SCALE,
+        };
         account.charged = match gain {
             BranchYield::NewFailure => account.charged / 2,
             BranchYield::Novelty | BranchYield::Nothing => account.charged.saturating_add(price),
@@ -289,6 +296,30 @@ mod tests {
         scheduler.open(serde_json::from_str::<Vec<(StageId, u64)>>(stages).unwrap());
         let weights = scheduler.accounts.iter().map(|it| it.weight);
         assert_eq!(Vec::from_iter(weights), [5, 3]);
+    }
+
+    #[test]
+    fn dense_timelines_get_more_once_trials_have_had_their_head_start() {
+        let mut search = checkpoint().search.unwrap();
+        let mut draws = Tape::new(1).stream("draws");
+        let [trial, dense] =
+            [SearchTechnique::Trials, SearchTechnique::Dense].map(|it| PlannedBranch {
+                technique: Some(it.name().to_owned()),
+                ..STAGES[0].stage().plan(&mut search, &mut draws).branch
+            });
+        let mut scheduler = StageScheduler::default();
+        scheduler.open([(StageId::Trials, 1_536), (StageId::Dense, 96)]);
+        let mut dense_among = |branches| {
+            let is_dense = |_: &u32| {
+                let is_dense = scheduler.next(&VecDeque::new(), |_| true) == Some(StageId::Dense);
+                let branch = if is_dense { &dense } else { &trial };
+                scheduler.charge_result(branch, (TRIALS_HEAD_START / 100, 1), BranchYield::Nothing);
+                is_dense
+            };
+            (0..branches).filter(is_dense).count()
+        };
+        let (early, late) = (dense_among(100), dense_among(1_000));
+        assert!(early <= 6 && (250..300).contains(&late), "{early} {late}");
     }
 
     #[test]
