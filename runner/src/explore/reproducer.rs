@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use chaosrun_faults::{ARM_AHEAD_NS, FaultCall};
 use chaosrun_language::plan::Plan;
-use chaosrun_language::plan::fault::FaultVariations;
+use chaosrun_language::plan::fault::{FaultBudget, FaultVariations};
 use chaosrun_language::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
 use chaosrun_language::scenario::scalar::duration_range;
 use chaosrun_language::scenario::units::duration;
@@ -311,6 +311,7 @@ pub fn regression_text(
                 (!plan.faults.actions.is_empty())
                     .then(|| NodeBuilder::new("random-actions").arg(false)),
             )
+            .children(budget_node(plan))
             .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
             .after_blank_line()
     });
@@ -373,6 +374,16 @@ pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<S
     let include = scenario.children_mut().as_mut()?.get_mut("include")?;
     set_argument(include, &relative_path(original, dir).to_string_lossy())?;
     Some(document.to_string())
+}
+
+/// The limits on impaired nodes and damaged disks. Faults that the minimizer or a variation has moved could
+/// otherwise exceed them, and so break a correct system.
+fn budget_node(plan: &Plan) -> Option<NodeBuilder> {
+    let FaultBudget { nodes, disks, .. } = plan.faults.budget;
+    let budget = NodeBuilder::new("budget");
+    nodes
+        .or(disks)
+        .map(|_| budget.prop("nodes", nodes).prop("disks", disks))
 }
 
 fn start_node(plan: &Plan, reproducer: &Reproducer) -> Option<NodeBuilder> {
@@ -515,6 +526,34 @@ mod tests {
             "{text}"
         );
         assert_eq!(text.matches('{').count(), text.matches('}').count());
+    }
+
+    #[test]
+    fn explicit_faults_keep_to_the_promised_nodes_and_disks() {
+        let text = |promises: &str| {
+            let plan = chaosrun_language::plan::sample_plan(&format!(
+                "scenario s schema=1 {{
+                    guest db binary=db
+                    node n replicas=3 {{ guest db; disk data size=\"1MiB\" }}
+                    tolerates {promises}
+                }}"
+            ));
+            let reproducer = Reproducer {
+                faults: Some(Vec::new()),
+                ..Reproducer::default()
+            };
+            scenario_text(
+                "f",
+                "",
+                &plan,
+                Path::new("s.kdl"),
+                Path::new("."),
+                &reproducer,
+            )
+        };
+        assert!(text("down=minority").contains("budget nodes=1\n"));
+        assert!(text("down=1 disks=lost").contains("budget nodes=1 disks=1\n"));
+        assert!(!text("").contains("budget"));
     }
 
     #[test]
