@@ -149,7 +149,8 @@ fn a_rare_step_interrupts_the_reaction_to_another_and_the_moment_is_recorded() {
         }
     });
     assert_eq!(trial.struck(), [1, 0]);
-    let is_pause = |(at, _, fault): &&(u64, _, FaultEvent)| *at >= 5 * S && fault.name == "pause";
+    let is_pause =
+        |(at, _, fault): &&(u64, _, FaultEvent)| *at >= 5 * S && fault.name.ends_with("pause");
     let (at, _, pause) = trial.stages.iter().find(is_pause).unwrap();
     assert!(
         *at < 5_300 * MS && pause.affected_nodes == ["n4"],
@@ -282,10 +283,30 @@ fn the_pause_of_a_peer_spares_the_node_that_has_the_moment() {
         });
         let (.., first) = &trial.stages[0];
         assert!(
-            first.name == "pause" && first.affected_nodes != ["n3"],
+            first.name.ends_with("pause") && first.affected_nodes != ["n3"],
             "{first:?}"
         );
     }
+}
+
+#[test]
+fn a_paused_program_can_have_the_slowest_clock() {
+    let (plan, steps) = (
+        promising(r#"clock-drift="50%""#),
+        [single(TrialFault::PAUSE)],
+    );
+    let has_slow_clock = |seed| {
+        let trial = trial(&plan, seed, &steps, serving_from(0));
+        let (began_ns, _, pause) = &trial.stages[0];
+        let mut beside = trial.stages.iter().filter(|(at, ..)| at == began_ns);
+        pause.name == "process-pause"
+            && beside.any(|(.., it)| {
+                it.name == "clock-drift"
+                    && it.affected_nodes == pause.affected_nodes
+                    && it.details.named["by"].to_string().contains('-')
+            })
+    };
+    assert!((0..20).any(has_slow_clock));
 }
 
 #[test]
@@ -332,7 +353,7 @@ fn only_promised_classes_are_permitted_or_injected() {
         .map(|(_, _, fault)| fault.name);
     assert_eq!(
         Vec::from_iter(BTreeSet::from_iter(names)),
-        ["partition", "pause", "process-kill"]
+        ["partition", "pause", "process-kill", "process-pause"]
     );
 }
 

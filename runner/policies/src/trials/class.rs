@@ -71,6 +71,8 @@ impl TrialFault {
     pub const NODE_KILL: Self = Self::Kind(FaultKind::Node(NodeKind::Kill));
     /// A pause of the node.
     pub const PAUSE: Self = Self::Kind(FaultKind::Node(NodeKind::Pause));
+    /// A pause of its programs, whose kernel goes on accepting connections and data.
+    pub const PROCESS_PAUSE: Self = Self::Kind(FaultKind::Process(ProcessKind::ProcessPause));
     /// A slow CPU.
     pub const THROTTLE: Self = Self::Kind(FaultKind::Node(NodeKind::Throttle));
     /// A hold of the calling thread.

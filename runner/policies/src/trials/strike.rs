@@ -86,7 +86,16 @@ pub(super) fn strike(
     is_timed: bool,
     cx: &mut PolicyContext<'_, '_>,
 ) -> Option<HeldFault> {
-    let (generator, kind) = fault.generator(cx.plan, node)?;
+    // Only a program whose kernel has kept running finds all late input waiting at once when it resumes.
+    let is_process_pause = matches!(fault, TrialFault::PAUSE | TrialFault::PausePeer)
+        && TrialFault::PROCESS_PAUSE.is_permitted(cx.plan, node)
+        && cx.stream(STREAM).below(2) == 0;
+    let class = if is_process_pause {
+        TrialFault::PROCESS_PAUSE
+    } else {
+        fault
+    };
+    let (generator, kind) = class.generator(cx.plan, node)?;
     if !can_hit(kind, node, cx) {
         return None;
     }
@@ -128,10 +137,7 @@ pub(super) fn strike(
     if !cx.try_start_on(node, &spec) {
         return None;
     }
-    let is_cut = kind == FaultKind::Network(NetworkKind::Partition)
-        && ending == Ending::Failover
-        && !is_timed;
-    if is_cut && cx.stream(STREAM).below(2) == 0 {
+    if ending == Ending::Failover && !is_timed {
         drift_apart(node, generator, &spec, cx);
     }
     let started = cx.executor.active().range(first_id..);
