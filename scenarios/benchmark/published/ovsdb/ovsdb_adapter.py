@@ -37,10 +37,10 @@ def perform(op: dict[str, Any]) -> list[int] | None:
     return [row["value"] for row in reply["result"][0]["rows"]] if op["f"] == "read" else None
 
 
-for line in sys.stdin:
+for op in map(json.loads, sys.stdin):
     try:
-        print(json.dumps({"type": "ok", "value": perform(json.loads(line))}))
-    except ConnectionRefusedError as error:
-        print(json.dumps({"type": "fail", "error": str(error)}))
+        print(json.dumps({"type": "ok", "value": perform(op)}))
     except OSError as error:
-        print(json.dumps({"type": "info", "error": str(error)}))
+        # Each `info` costs a new interpreter, and a read has no effect in any case.
+        has_failed = op["f"] == "read" or isinstance(error, ConnectionRefusedError)
+        print(json.dumps({"type": "fail" if has_failed else "info", "error": str(error)}))
