@@ -34,7 +34,7 @@ def output(directory: Path, *command: str) -> str:
 
 def run_test(executable: str, name: str, mutant: str) -> int | None:
     """The test's exit code, or None if the mutant does not terminate."""
-    limited = ["prlimit", "--as=2000000000", "--cpu=10", "--core=0", executable, name]
+    limited = ["prlimit", "--as=2000000000", "--cpu=10", "--core=0", executable, "--include-ignored", name]
     code = subprocess.run(limited, env={**os.environ, "MUTANT": mutant}, capture_output=True).returncode
     return code if code >= 0 else None
 
