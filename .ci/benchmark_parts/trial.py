@@ -19,6 +19,7 @@ TECHNIQUES = (
 METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.
 SEEDS_PER_TRIAL = 10_000
+PROPERTY_FAILED = 1
 
 
 @dataclass(frozen=True)
@@ -90,6 +91,9 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
                         result = progress(search, result, seconds - start)
                 if result.failed or result.instructions >= cap:
                     break
+                if exited and process.wait() == PROPERTY_FAILED:
+                    # The cluster has failed while it started, so there was no search.
+                    return replace(result, failed="start-up", technique="seeds")
                 if exited:
                     raise SystemExit(f"`{shlex.join(command)}` ended without a failure:\n{log.read_text()}")
         finally:
