@@ -91,9 +91,9 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
                         result = progress(search, result, seconds - start)
                 if result.failed or result.instructions >= cap:
                     break
-                if exited and process.wait() == PROPERTY_FAILED:
+                if exited and not result.instructions and process.wait() == PROPERTY_FAILED:
                     # The cluster has failed while it started, so there was no search.
-                    return replace(result, failed="start-up", technique="seeds")
+                    return replace(result, failed="start-up", technique="start-up")
                 if exited:
                     raise SystemExit(f"`{shlex.join(command)}` ended without a failure:\n{log.read_text()}")
         finally:
