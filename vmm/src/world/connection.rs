@@ -1,16 +1,26 @@
-//! Faults of one direction of a single TCP connection.
+//! Faults of TCP connections, which are applied to their frames.
+
+mod http;
+mod segment;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use etherparse::{LinkSlice, NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
+use etherparse::{NetSlice, SlicedPacket, TransportSlice};
 use serde::{Deserialize, Serialize};
 
+pub use self::http::HttpErrors;
+use self::segment::OutgoingSegment;
 use super::fabric::{Fabric, FrameImpairment, LATENCY_MIN_NS};
 use crate::time::VirtTime;
 
 /// Held frames stay in flight with this delay, which no run reaches, until they are released.
 const HOLD_NS: u64 = 1 << 60;
+/// The time between the parts of a split message. The receiver must get to read the first one alone.
+const SPLIT_GAP_NS: u64 = 10_000_000;
+
+/// A frame that is about to enter the fabric.
+type OutgoingFrame = (Vec<u8>, FrameImpairment);
 
 /// The source and destination of a TCP segment or UDP datagram, and whether it has a payload.
 fn flow_of(packet: &SlicedPacket<'_>) -> Option<([SocketAddrV4; 2], bool)> {
@@ -30,7 +40,7 @@ fn flow_of(packet: &SlicedPacket<'_>) -> Option<([SocketAddrV4; 2], bool)> {
 }
 
 /// What happens to a connection's segments.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectionFaultKind {
     /// They arrive this many nanoseconds later.
     Delay(u64),
@@ -40,9 +50,14 @@ pub enum ConnectionFaultKind {
     Reset,
     /// They arrive when the fault is disarmed. This also applies to the datagrams of a UDP flow.
     Hold,
+    /// Each that ends a message arrives in two parts, on all matching connections. The first part has this
+    /// many bytes, or else a number that differs between messages.
+    Split(Option<u16>),
+    /// HTTP requests on any matching connection get an error as their reply.
+    HttpErrors(HttpErrors),
 }
 
-/// A fault of the first connection that carries matching data while it is armed.
+/// A fault of the connections that carry matching data while it is armed. Most kinds hit only the first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionFault {
     /// The indices of the nodes that may be the sender.
@@ -75,70 +90,113 @@ impl ArmedConnectionFaults {
         }
     }
 
-    /// Applies the faults to a frame from `node`.
-    pub fn apply(&mut self, node: usize, frame: &mut Vec<u8>) -> FrameImpairment {
-        let mut impairment = FrameImpairment::default();
-        if self.0.is_empty() {
-            return impairment;
+    /// Applies the faults to a frame from `node`, and passes the frames that result to `send`.
+    pub fn apply(
+        &mut self,
+        node: usize,
+        frame: Vec<u8>,
+        mut send: impl FnMut(Vec<u8>, FrameImpairment),
+    ) {
+        let (impairment, replacement) = match self.0.is_empty() {
+            true => None,
+            false => self.impair(node, &frame),
         }
-        let Ok(packet) = SlicedPacket::from_ethernet(frame) else {
-            return impairment;
+        .unwrap_or_default();
+        let Some(frames) = replacement else {
+            return send(frame, impairment);
         };
-        let Some((ends, has_payload)) = flow_of(&packet) else {
-            return impairment;
-        };
-        let is_tcp = matches!(packet.transport, Some(TransportSlice::Tcp(_)));
-        let mut resets = false;
+        for (bytes, own) in frames {
+            let both = FrameImpairment {
+                delay_ns: impairment.delay_ns.max(own.delay_ns),
+                drops: impairment.drops || own.drops,
+            };
+            send(bytes, both);
+        }
+    }
+
+    /// How a frame is impaired, and the frames that take its place if there are any.
+    fn impair(
+        &mut self,
+        node: usize,
+        frame: &[u8],
+    ) -> Option<(FrameImpairment, Option<Vec<OutgoingFrame>>)> {
+        let packet = SlicedPacket::from_ethernet(frame).ok()?;
+        let (ends, has_payload) = flow_of(&packet)?;
+        let segment = OutgoingSegment::of(&packet);
+        let (mut impairment, mut replacement, mut resets) =
+            (FrameImpairment::default(), None, false);
         for (fault, connection) in self.0.values_mut() {
-            if !is_tcp && fault.kind != ConnectionFaultKind::Hold {
-                continue;
-            }
-            if has_payload
+            let matches = has_payload
                 && fault.from.contains(&node)
                 && fault.to.as_ref().is_none_or(|to| to.contains(ends[1].ip()))
                 && fault
                     .port
-                    .is_none_or(|port| ends.iter().any(|end| end.port() == port))
-            {
-                connection.get_or_insert(ends);
-            }
-            match fault.kind {
-                _ if *connection != Some(ends) => {}
-                ConnectionFaultKind::Delay(by_ns) => {
-                    impairment.delay_ns = impairment.delay_ns.max(by_ns)
+                    .is_none_or(|port| ends.iter().any(|end| end.port() == port));
+            let mut is_hit = || {
+                *connection = connection.or(matches.then_some(ends));
+                *connection == Some(ends)
+            };
+            let frames = match (&mut fault.kind, &segment) {
+                (ConnectionFaultKind::Split(at), Some(segment)) if matches => split(segment, *at),
+                (ConnectionFaultKind::HttpErrors(errors), Some(segment)) => {
+                    errors.apply(ends, matches, segment, frame)
                 }
-                ConnectionFaultKind::Hold => impairment.delay_ns = HOLD_NS,
-                ConnectionFaultKind::Stall => impairment.drops = true,
-                ConnectionFaultKind::Reset => resets = true,
+                (kind, _) => {
+                    match (kind, segment.is_some()) {
+                        (ConnectionFaultKind::Delay(by_ns), true) if is_hit() => {
+                            impairment.delay_ns = impairment.delay_ns.max(*by_ns);
+                        }
+                        (ConnectionFaultKind::Hold, _) if is_hit() => impairment.delay_ns = HOLD_NS,
+                        (ConnectionFaultKind::Stall, true) if is_hit() => impairment.drops = true,
+                        (ConnectionFaultKind::Reset, true) if is_hit() => resets = true,
+                        _ => {}
+                    }
+                    None
+                }
+            };
+            if frames.is_some() {
+                connection.get_or_insert(ends);
+                // An error's frames must not be replaced with parts of the reply that it replaces.
+                let is_split = matches!(fault.kind, ConnectionFaultKind::Split(_));
+                replacement = if is_split {
+                    replacement.or(frames)
+                } else {
+                    frames
+                };
             }
         }
-        let mut reset = Vec::new();
-        if resets
-            && let Some(LinkSlice::Ethernet2(link)) = &packet.link
-            && let Some(NetSlice::Ipv4(ip)) = &packet.net
-            && let Some(TransportSlice::Tcp(tcp)) = &packet.transport
-        {
-            let ip = ip.header();
+        if let Some(segment) = segment.filter(|_| resets) {
             // One reset is enough: the receiver answers the retransmission with its own.
             self.0.retain(|_, (fault, at)| {
-                (fault.kind, *at) != (ConnectionFaultKind::Reset, Some(ends))
+                (&fault.kind, *at) != (&ConnectionFaultKind::Reset, Some(ends))
             });
-            PacketBuilder::ethernet2(link.source(), link.destination())
-                .ipv4(ip.source(), ip.destination(), ip.ttl())
-                .tcp(
-                    tcp.source_port(),
-                    tcp.destination_port(),
-                    tcp.sequence_number(),
-                    0,
-                )
-                .rst()
-                .write(&mut reset, &[])
-                .expect("an empty segment fits into a packet");
+            let reset = segment.reset(segment.header.sequence_number);
+            replacement = Some(vec![(reset, FrameImpairment::default())]);
         }
-        drop(packet);
-        if resets {
-            *frame = reset;
-        }
-        impairment
+        Some((impairment, replacement))
     }
+}
+
+/// The two parts of a segment that ends a message, unless it is too short.
+fn split(segment: &OutgoingSegment<'_>, at: Option<u16>) -> Option<Vec<OutgoingFrame>> {
+    let mut header = segment.header.clone();
+    // Linux starts each connection at a random sequence number.
+    let drawn = header.sequence_number.wrapping_mul(0x9e37_79b1) >> 8;
+    let drawn = 1 + (drawn as usize).checked_rem(segment.payload.len().checked_sub(1)?)?;
+    let (first, second) = (segment.payload).split_at_checked(at.map_or(drawn, usize::from))?;
+    if !header.psh || first.is_empty() || second.is_empty() {
+        return None;
+    }
+    let is_last = std::mem::take(&mut header.fin);
+    let head = segment.with(header.clone(), first);
+    header.fin = is_last;
+    header.sequence_number = header.sequence_number.wrapping_add(first.len() as u32);
+    let late = FrameImpairment {
+        delay_ns: SPLIT_GAP_NS,
+        drops: false,
+    };
+    Some(vec![
+        (head, FrameImpairment::default()),
+        (segment.with(header, second), late),
+    ])
 }

@@ -300,10 +300,11 @@ impl World {
         } in self.pending.drain(..ready)
         {
             match emission {
-                NodeEmission::Frame { nic, mut bytes } => {
-                    let impairment = self.connections.apply(node, &mut bytes);
-                    self.fabric
-                        .send_impaired(time, node, nic, bytes, impairment);
+                NodeEmission::Frame { nic, bytes } => {
+                    self.connections.apply(node, bytes, |bytes, impairment| {
+                        self.fabric
+                            .send_impaired(time, node, nic, bytes, impairment);
+                    });
                 }
                 NodeEmission::Event(kind) => {
                     invariant!(
