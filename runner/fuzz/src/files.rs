@@ -37,6 +37,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     ROOT_DISK,
     DEBIAN,
     GDB,
+    REQUEST_NAMES,
     WORKER_MESSAGES,
     PLAN,
     RECORDING,
@@ -179,6 +180,26 @@ pub const GDB: FuzzTarget = FuzzTarget {
     seeds: gdb::seeds,
     max_len: 1024,
     test_runs: 100,
+};
+
+/// The names of the requests that guests send.
+pub const REQUEST_NAMES: FuzzTarget = FuzzTarget {
+    name: "request_names",
+    run: |input| {
+        let name = chaosrun_vmm::trace::TracedRequest::of(input).map(|it| it.name);
+        assert!(name.is_none_or(|it| it.is_ascii() && it.len() <= 128));
+    },
+    seeds: || {
+        let seeds: [&[u8]; 4] = [
+            b"POST /api/v1/orders/7?a=b HTTP/1.1\r\n",
+            b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
+            b"P\0\0\0\x20s\0INSERT INTO \"t\"(a) SELECT 'b'\0",
+            b"\x20\0\0\0\x03UPDATE `t` SET a = 1",
+        ];
+        seeds.map(Vec::from).into()
+    },
+    max_len: 1024,
+    test_runs: 1000,
 };
 
 /// The messages between a coordinator and its workers.

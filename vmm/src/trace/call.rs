@@ -219,6 +219,9 @@ pub struct CallEvent {
     /// The call's traits.
     #[serde(default)]
     pub traits: CallTraits,
+    /// The request that a client sends with it.
+    #[serde(default)]
+    pub request: Option<super::TracedRequest>,
 }
 
 /// A request to stop a machine at one call. It survives restarts, and is removed when it fires.

@@ -10,7 +10,9 @@ use super::process::{AT_FDCWD, OpenFile, TracedProcess};
 use super::table::{CallObject, follows_link, kinds, object, open_flags, source, syncs_by_flag};
 use super::tasks::TaskTable;
 use super::transfer::FileTransfer;
-use super::{CallKind, CallTraits, FileDetails, RAX, ThreadView, TracedCall, file_role, mix};
+use super::{
+    CallKind, CallTraits, FileDetails, RAX, ThreadView, TracedCall, TracedRequest, file_role, mix,
+};
 use crate::model::MachineModel;
 
 /// O_WRONLY and O_RDWR.
@@ -30,6 +32,7 @@ pub(super) struct DescribedCall {
     pub state: KernelFile,
     pub transfer: Option<FileTransfer>,
     pub traits: CallTraits,
+    pub request: Option<TracedRequest>,
     /// The space that the call gives back to its disk.
     pub freed_bytes: u64,
 }
@@ -42,6 +45,7 @@ impl From<TracedCall> for DescribedCall {
             state: KernelFile::default(),
             transfer: None,
             traits: CallTraits::default(),
+            request: None,
             freed_bytes: 0,
         }
     }
@@ -163,6 +167,16 @@ impl<'a> CallDescriber<'a> {
             }
         };
         let file = subject.as_ref().map(|it| &it.file);
+        let is_of_client = matches!(
+            file,
+            Some(OpenFile::Socket {
+                is_client: true,
+                ..
+            })
+        );
+        let request = (is_of_client && model.has(ModelRule::MessageSites))
+            .then(|| thread.request(number))
+            .flatten();
         let (kind, port, target) = match file {
             None => (on_file?, None, 0),
             Some(OpenFile::File { path, .. }) if model.has(ModelRule::FileRoles) => {
@@ -172,17 +186,20 @@ impl<'a> CallDescriber<'a> {
             Some(&OpenFile::Socket {
                 port, is_client, ..
             }) => {
-                let (port, target) = socket_target(number, thread, model, (port, is_client));
+                let (port, target) =
+                    socket_target(number, thread, model, (port, is_client), request.as_ref());
                 (on_socket?, port, target)
             }
         };
-        let mut described =
-            DescribedCall::from(self.call(kind, file, port, [target, thread.stack_hash()]));
+        // A program with a JIT compiler sends one request from dozens of stacks.
+        let stack = request.as_ref().map_or_else(|| thread.stack_hash(), |_| 0);
+        let mut described = DescribedCall::from(self.call(kind, file, port, [target, stack]));
         if port.is_some() && model.has(ModelRule::ClientSites) {
             described.call.site = described.call.site & !1 | (target & 1) as u32;
         }
         if let Some(&OpenFile::Socket { peer, .. }) = file {
             described.traits.peer = peer.filter(|_| model.has(ModelRule::MessageSites));
+            described.request = request;
         }
         if let Some(CallSubject {
             file: OpenFile::File { syncs_writes, .. },
@@ -259,6 +276,7 @@ fn socket_target(
     thread: ThreadView<'_>,
     model: MachineModel,
     (port, is_client): (u16, bool),
+    request: Option<&TracedRequest>,
 ) -> (Option<u16>, u64) {
     // A socket that has been neither bound nor connected belongs to a client.
     let (port, is_client) = match port == 0 && model.has(ModelRule::DatagramPorts) {
@@ -270,11 +288,18 @@ fn socket_target(
         Sysno::write | Sysno::sendto => (thread.argument(2) | 1).ilog2() / 2,
         _ => 0,
     };
-    let words = (model.has(ModelRule::MessageSites))
-        .then(|| thread.message_class(number))
-        .flatten();
-    // Larger texts of one type differ only in their data.
-    let size = words.map_or(size, |_| size.min(LARGE_TEXT));
+    let (words, size) = match request {
+        Some(request) => {
+            let name = request.name.bytes().map(u64::from).fold(0, mix);
+            (Some((name >> 32) as u32), 0)
+        }
+        None if model.has(ModelRule::MessageSites) => {
+            let words = thread.message_class(number);
+            // Larger texts of one type differ only in their data.
+            (words, words.map_or(size, |_| size.min(LARGE_TEXT)))
+        }
+        None => (None, size),
+    };
     let target = u64::from(words.unwrap_or(0)) << 32
         | u64::from(size) << 17
         | u64::from(port) << 1

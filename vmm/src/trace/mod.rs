@@ -11,6 +11,7 @@ mod edges;
 mod kernel;
 mod layout;
 mod process;
+mod request;
 mod role;
 mod socket;
 mod stack;
@@ -25,6 +26,7 @@ pub use call::{
     CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
 };
 pub use call::{CallTraits, FileDetails, partial_write_site};
+pub use request::TracedRequest;
 pub use role::file_role;
 pub(crate) use tracer::SyscallTracer;
 

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use syscalls::x86_64::Sysno;
 
+use super::request::{REQUEST_BYTES, TracedRequest};
 use super::{ThreadView, mix};
 
 const AF_INET: u16 = 2;
@@ -59,8 +60,8 @@ impl ThreadView<'_> {
         Some(u16::from_be_bytes(self.bytes(address.wrapping_add(2))?))
     }
 
-    /// What tells the message of a send from those of other types, if it starts as text.
-    pub(super) fn message_class(self, number: Sysno) -> Option<u32> {
+    /// Up to `most` bytes from the start of a send's message, and whether it has more.
+    fn message_start(self, number: Sysno, most: u64) -> Option<(Vec<u8>, bool)> {
         let first_buffer = |list: u64| Some((self.word(list)?, self.word(list.wrapping_add(8))?));
         let (address, length) = match number {
             Sysno::write | Sysno::sendto => (self.argument(1), self.argument(2)),
@@ -68,8 +69,21 @@ impl ThreadView<'_> {
             Sysno::sendmsg => first_buffer(self.word(self.argument(1).wrapping_add(MSG_IOV))?)?,
             _ => return None,
         };
-        let start = self.vector(address, length.min(CLASS_BYTES) as usize)?;
-        class_of(&start, length > CLASS_BYTES)
+        Some((
+            self.vector(address, length.min(most) as usize)?,
+            length > most,
+        ))
+    }
+
+    /// What tells the message of a send from those of other types, if it starts as text.
+    pub(super) fn message_class(self, number: Sysno) -> Option<u32> {
+        let (start, is_cut) = self.message_start(number, CLASS_BYTES)?;
+        class_of(&start, is_cut)
+    }
+
+    /// The request that a send begins, if its protocol is known.
+    pub(super) fn request(self, number: Sysno) -> Option<TracedRequest> {
+        TracedRequest::of(&self.message_start(number, REQUEST_BYTES)?.0)
     }
 }
 

@@ -589,6 +589,7 @@ impl SyscallTracer {
             unflushed_pages: 0,
             traps,
             traits: described.traits,
+            request: described.request,
         }))
     }
 

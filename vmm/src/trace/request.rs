@@ -1,0 +1,184 @@
+//! Names of requests, such as `POST /orders` or `UPDATE outbox`. An event loop or a client library sends
+//! everything from one place, so only the message tells which step of the program it is.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// The bytes of a message that are read. The table of a long `SELECT` may come later.
+pub(super) const REQUEST_BYTES: u64 = 512;
+const MAX_WORD: usize = 32;
+/// Later parts of a path are mostly keys.
+const MAX_PATH_PARTS: usize = 3;
+const HTTP_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+
+/// A request in HTTP/1, PostgreSQL's or MySQL's protocol, or that of Redis.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TracedRequest {
+    /// What it asks for, without its keys and data.
+    pub name: Arc<str>,
+    /// Whether it is in HTTP/1.
+    pub is_http: bool,
+}
+
+impl TracedRequest {
+    /// The request that starts with these bytes, if any does.
+    pub fn of(start: &[u8]) -> Option<Self> {
+        let http = http_request(start);
+        let is_http = http.is_some();
+        let name = (http.or_else(|| redis_command(start)))
+            .or_else(|| postgres_statement(start))
+            .or_else(|| mysql_statement(start))?;
+        Some(Self {
+            name: name.into(),
+            is_http,
+        })
+    }
+}
+
+/// The text, if it is a name rather than a number, an ID or other data.
+fn as_name(word: &[u8]) -> Option<&str> {
+    let is_letter = |it: &u8| it.is_ascii_alphabetic() || b"_-.".contains(it);
+    let is_name = (1..=MAX_WORD).contains(&word.len()) && word.iter().all(is_letter);
+    str::from_utf8(word).ok().filter(|_| is_name)
+}
+
+fn postgres_statement(start: &[u8]) -> Option<String> {
+    match start {
+        // Query and Parse. The latter has the statement's name first.
+        [b'Q', 0, _, _, _, text @ ..] => sql_statement(text),
+        [b'P', 0, _, _, _, rest @ ..] => sql_statement(rest.split(|it| *it == 0).nth(1)?),
+        [b'B', 0, _, _, _, rest @ ..] => bound_statement(rest),
+        _ => None,
+    }
+}
+
+fn mysql_statement(start: &[u8]) -> Option<String> {
+    match start {
+        // `COM_STMT_EXECUTE`, with the statement's number.
+        [_, _, 0, 0, 0x17, number, 0, 0, 0, ..] => Some(format!("EXECUTE {number}")),
+        // `COM_QUERY` and `COM_STMT_PREPARE`. A query may first count its attributes.
+        [_, _, 0, 0, 0x03 | 0x16, text @ ..] => {
+            sql_statement(text.strip_prefix(&[0, 1]).unwrap_or(text))
+        }
+        _ => None,
+    }
+}
+
+fn redis_command(start: &[u8]) -> Option<String> {
+    let mut lines = start.strip_prefix(b"*")?.split(|it| *it == b'\n').skip(1);
+    lines.next().filter(|length| length.starts_with(b"$"))?;
+    Some(as_name(lines.next()?.strip_suffix(b"\r")?)?.to_uppercase())
+}
+
+fn http_request(start: &[u8]) -> Option<String> {
+    let method = (HTTP_METHODS.into_iter()).find(|it| start.starts_with(it.as_bytes()))?;
+    let line = start[method.len()..].strip_prefix(b" /")?;
+    let (target, rest) = line.split_at(line.iter().position(|it| *it == b' ')?);
+    if !rest.starts_with(b" HTTP/1.") {
+        return None;
+    }
+    let path = target.split(|it| *it == b'?').next()?;
+    let parts = path.split(|it| *it == b'/').take(MAX_PATH_PARTS);
+    let names = parts.map_while(|part| match part {
+        [b'v', b'0'..=b'9'] => str::from_utf8(part).ok(),
+        _ => as_name(part),
+    });
+    Some(format!("{method} /{}", Vec::from_iter(names).join("/")))
+}
+
+/// PostgreSQL's Bind has the names of a portal and of a statement. One without a name has just been parsed.
+fn bound_statement(names: &[u8]) -> Option<String> {
+    let name = names.split(|it| *it == 0).nth(1)?;
+    let is_name = !name.is_empty() && name.iter().all(u8::is_ascii_graphic);
+    let name = str::from_utf8(&name[..name.len().min(MAX_WORD)]).ok();
+    Some(format!("EXECUTE {}", name.filter(|_| is_name)?))
+}
+
+/// The first verb that reads or changes rows, with its table, or else the first word.
+fn sql_statement(text: &[u8]) -> Option<String> {
+    let mut text = text.split(|it| matches!(it, 0 | b'\'')).next()?.to_vec();
+    text.retain(|it| !b"\"`".contains(it));
+    let words = text.split(|it| it.is_ascii_whitespace() || b"(),;".contains(it));
+    let words = Vec::from_iter(words.filter(|it| !it.is_empty()));
+    let position = |from: usize, keyword: &str| {
+        (from..words.len()).find(|index| words[*index].eq_ignore_ascii_case(keyword.as_bytes()))
+    };
+    let verbs = [
+        ("SELECT", "FROM"),
+        ("INSERT", "INTO"),
+        ("UPDATE", "UPDATE"),
+        ("DELETE", "FROM"),
+    ];
+    let found = verbs.map(|(verb, link)| Some((position(0, verb)?, verb, link)));
+    let Some((index, verb, link)) = found.into_iter().flatten().min() else {
+        return Some(as_name(words.first()?)?.to_uppercase());
+    };
+    let table = position(index, link).and_then(|index| as_name(words.get(index + 1)?));
+    Some(match table {
+        None => verb.to_owned(),
+        Some(table) if verb == link => format!("{verb} {table}"),
+        Some(table) => format!("{verb} {link} {table}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_named_without_its_keys_and_data() {
+        for (bytes, name) in [
+            (
+                &b"POST /charges HTTP/1.1\r\nHost: x\r\n"[..],
+                "POST /charges",
+            ),
+            (
+                b"GET /api/v1/orders/17?a=b HTTP/1.0\r\n",
+                "GET /api/v1/orders",
+            ),
+            (b"PUT /carts/a7f3/items HTTP/1.1\r\n", "PUT /carts"),
+            (b"GET /?q=orders HTTP/1.1\r\n", "GET /"),
+            (b"*3\r\n$5\r\nlpush\r\n$6\r\norders\r\n", "LPUSH"),
+            (b"Q\0\0\0\x0bcommit\0", "COMMIT"),
+            (
+                b"Q\0\0\0\x20UPDATE t SET a = (SELECT 1 FROM u)\0",
+                "UPDATE t",
+            ),
+            (b"Q\0\0\0\x20SELECT 'from secret'\0", "SELECT"),
+            (
+                b"P\0\0\0\x40s1\0WITH a AS (INSERT INTO \"orders\"(id)",
+                "INSERT INTO orders",
+            ),
+            (
+                b"\x20\0\0\0\x03\0\x01select a from `b` where",
+                "SELECT FROM b",
+            ),
+            (b"\x20\0\0\0\x16DELETE FROM part_17", "DELETE"),
+            (b"P\0\0\0\x03UPDATE t SET", "UPDATE t"),
+            (b"B\0\0\0\x20\0S_1\0\0\0", "EXECUTE S_1"),
+            (b"\x0a\0\0\0\x17\x02\0\0\0\0", "EXECUTE 2"),
+        ] {
+            assert_eq!(&*TracedRequest::of(bytes).unwrap().name, name);
+            for end in 0..bytes.len() {
+                let name = TracedRequest::of(&bytes[..end]).map(|it| it.name);
+                assert!(name.is_none_or(|it| it.is_ascii()));
+            }
+        }
+    }
+
+    #[test]
+    fn other_messages_have_no_name() {
+        for bytes in [
+            &b"HTTP/1.1 200 OK\r\n"[..],
+            b"GET /key\r\n",
+            b"GET alice 1\n",
+            b"B\0\0\0\x20\0\0\0\0",
+            b"PRI * HTTP/2.0\r\n",
+            b"\x17\x03\x03\0\x20random",
+            b"*2\r\n:1\r\n:2\r\n",
+        ] {
+            assert_eq!(TracedRequest::of(bytes), None, "{}", bytes.escape_ascii());
+        }
+    }
+}
