@@ -23,6 +23,9 @@ pub(crate) fn settings(cx: &mut ComposeContext, name: &str, services: &Yaml) -> 
         out.push(Declaration::flag("read-only", read_only.span, true));
     }
     out.extend(service["stop_signal"].declare("stop-signal"));
+    if cx.has(ModelRule::OpenPolicies) {
+        out.extend(duration("stop-grace", &service["stop_grace_period"]));
+    }
     if service["init"].flag() == Some(true) {
         out.push(Declaration::flag("init", service["init"].span, true));
     }
@@ -331,12 +334,17 @@ pub(crate) fn probe(cx: &mut ComposeContext, service: &Yaml) -> Vec<Declaration>
             return Vec::new();
         }
     };
-    let limit = match timeout.text().and_then(scalars::duration_ms) {
-        None | Some(0) => Declaration::text("timeout", test.span, "30s"),
-        Some(ms) if ms % 1000 == 0 => {
-            Declaration::text("timeout", timeout.span, format!("{}s", ms / 1000))
-        }
-        Some(ms) => Declaration::text("timeout", timeout.span, format!("{ms}ms")),
-    };
+    let limit = duration("timeout", timeout)
+        .filter(|_| timeout.text().and_then(scalars::duration_ms) != Some(0))
+        .unwrap_or_else(|| Declaration::text("timeout", test.span, "30s"));
     vec![Declaration::texts("command", test.span, words), limit]
+}
+
+/// Declares one of Compose's durations under a scenario key, if it is set.
+fn duration(key: &str, node: &Yaml) -> Option<Declaration> {
+    let text = match node.text().and_then(scalars::duration_ms)? {
+        ms if ms % 1000 == 0 => format!("{}s", ms / 1000),
+        ms => format!("{ms}ms"),
+    };
+    Some(Declaration::text(key, node.span, text))
 }

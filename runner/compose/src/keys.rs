@@ -214,7 +214,7 @@ const SERVICE: KeyTable = &[
     ),
     (
         "stop_grace_period",
-        Ignored("the fault that stops the service decides when it is killed"),
+        Newer(ModelRule::OpenPolicies, &Duration, &OLD_MODEL),
     ),
     (
         "storage_opt",

@@ -10,7 +10,7 @@ use crate::roles::ServiceRoles;
 use crate::yaml::Yaml;
 use crate::{Declaration, scalars};
 
-const KEYS: [&str; 5] = ["load", "check", "spare", "clients", "jobs"];
+const KEYS: [&str; 6] = ["load", "check", "spare", "clients", "jobs", "tolerates"];
 /// Words in the name of a service that runs tests.
 const TEST_WORDS: &[&str] = &[
     "test", "tests", "tester", "e2e", "sut", "check", "checks", "load", "loadtest",
@@ -24,6 +24,27 @@ pub(crate) struct TestSuite {
     pub roles: ServiceRoles,
     /// The services that do not start with the stack.
     pub unstarted: BTreeSet<String>,
+}
+
+/// The `tolerates` block. The scenario language checks its keys and values.
+fn promises(cx: &mut ComposeContext, node: &Yaml) -> Option<Declaration> {
+    if node.map().is_none() {
+        cx.invalid(
+            node.span,
+            "tolerates",
+            "a mapping, such as `{ downtime: 1m }`",
+        );
+        return None;
+    }
+    let promise = |(key, value): (&str, &Yaml)| {
+        let number = value.text().and_then(|text| text.parse().ok());
+        match (value.flag(), number) {
+            (_, Some(number)) => Declaration::int(key, value.key_span, number),
+            (Some(flag), _) => Declaration::flag(key, value.key_span, flag),
+            _ => (value.declare(key)).unwrap_or_else(|| Declaration::text(key, value.key_span, "")),
+        }
+    };
+    Some(Declaration::bare("tolerates", node.key_span).with(node.entries().map(promise)))
 }
 
 impl TestSuite {
@@ -41,6 +62,8 @@ impl TestSuite {
         for (key, value) in settings.iter().flat_map(Yaml::entries) {
             if matches!(key, "load" | "check") {
                 suite.add(cx, &project["services"], key, value);
+            } else if key == "tolerates" {
+                suite.declarations.extend(promises(cx, value));
             } else if KEYS.contains(&key) {
                 suite.roles.add(cx, &project["services"], key, value);
             } else {

@@ -27,6 +27,12 @@ pub struct FaultCall {
     pub port: Option<u16>,
     /// The ID of its call site.
     pub site: Option<u32>,
+    /// The name of the request that it sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// The node to which it sends that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
     /// Set only by the minimizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nth: Option<u64>,

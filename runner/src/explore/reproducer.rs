@@ -311,7 +311,11 @@ pub fn regression_text(
                 (!plan.faults.actions.is_empty())
                     .then(|| NodeBuilder::new("random-actions").arg(false)),
             )
-            .children(budget_node(plan))
+            // Its checks must wait as long after an outage.
+            .children(
+                (plan.faults.deployment.downtime_ns > 0).then(|| NodeBuilder::new("deployment")),
+            )
+            .children(budget_node(plan, steps))
             .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
             .after_blank_line()
     });
@@ -378,8 +382,17 @@ pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<S
 
 /// The limits on impaired nodes and damaged disks. Faults that the minimizer or a variation has moved could
 /// otherwise exceed them, and so break a correct system.
-fn budget_node(plan: &Plan) -> Option<NodeBuilder> {
+fn budget_node(plan: &Plan, steps: &[ScheduledFault]) -> Option<NodeBuilder> {
     let FaultBudget { nodes, disks, .. } = plan.faults.budget;
+    let is_start_without_peer = |[first, second]: &[ScheduledFault; 2]| {
+        first.at_ns == second.at_ns
+            && [first, second]
+                .iter()
+                .all(|it| it.fault.name == "process-kill")
+    };
+    let needs_two =
+        plan.faults.deployment.any_start_order && steps.array_windows().any(is_start_without_peer);
+    let nodes = nodes.map(|most| most.max(2 * u64::from(needs_two)));
     let budget = NodeBuilder::new("budget");
     nodes
         .or(disks)

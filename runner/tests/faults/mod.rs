@@ -28,6 +28,7 @@ mod memory;
 mod network;
 mod node;
 mod process;
+mod requests;
 mod snapshots;
 
 use chaosrun_language::scenario::vocab::FaultKind;
@@ -44,6 +45,7 @@ fn every_kind_of_fault_has_a_test() {
         process::TESTED,
         calls::TESTED,
         connection::TESTED,
+        requests::TESTED,
         clock::TESTED,
         members::TESTED,
         memory::TESTED,

@@ -1,6 +1,6 @@
 //! The search of a stack: faults between its services, and the short way to a minimized finding.
 
-use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult};
 use crate::runs::stacks::{run, stack, write};
 
 const COMPOSE: &str = r#"
@@ -100,4 +100,71 @@ fn a_misspelled_script_is_named_after_one_short_run() {
         .exits(INCONCLUSIVE)
         .prints("`/tests/chekc.sh` is neither in the image nor in a bind mount");
     assert!(result.report()["run"]["virtual_time_ns"].as_u64() < Some(14_000_000_000));
+}
+
+const QUEUE: &str = r#"
+x-service: &service
+  image: localhost/chaosrun-probe:1
+  restart: always
+  mem_limit: 256m
+  volumes: ["./www:/www:ro"]
+services:
+  queue: { <<: *service, command: httpd -f -p 8080 -h /www }
+  worker: { <<: *service, command: sh /www/worker.sh, depends_on: [queue] }
+  tests: { <<: *service, profiles: [test] }
+x-chaosrun:
+  load: "tests: sleep 1; timeout 2 wget -q -O /dev/null http://queue:8080/cgi-bin/add"
+  check: "tests: sleep 4; wget -q -O - http://queue:8080/cgi-bin/left | grep -x 0"
+"#;
+
+/// Searches a queue with its default faults. Its worker first runs `start`, and gives up after these `tries`.
+fn search_queue(start: &str, tries: u64) -> (RunResult, Project) {
+    let project = stack("");
+    write(
+        &project,
+        "test.kdl",
+        0o644,
+        r#"scenario "test" schema=1 { include "compose.yaml" }"#,
+    );
+    write(&project, "compose.yaml", 0o644, QUEUE);
+    for (name, body) in [
+        ("add", "echo job >>/tmp/jobs"),
+        ("work", ": >/tmp/jobs"),
+        ("left", "cat /tmp/jobs | wc -l"),
+    ] {
+        let script = format!("#!/bin/sh\necho; {body}\n");
+        write(&project, &format!("www/cgi-bin/{name}"), 0o755, script);
+    }
+    let worker = format!(
+        "trap exit TERM
+        work() {{ timeout 2 wget -q -O /dev/null http://queue:8080/cgi-bin/work; }}
+        {start}
+        while [ $((failures += 1)) -le {tries} ]; do work && failures=0; sleep 1; done
+        exec sleep 9999"
+    );
+    write(&project, "www/worker.sh", 0o644, worker);
+    (run(&project, &["-j1"]), project)
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_default_faults_outlast_a_limit_of_retries() {
+    let (result, _project) = search_queue("", 30);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("queue was killed for 45 s");
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_default_faults_start_a_service_without_its_dependency() {
+    let (result, _project) = search_queue("work || exec sleep 9999", 9_999);
+    result.exits(PROPERTY_FAILED).prints("worker was killed");
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_worker_that_keeps_trying_passes_with_each_fault_at_its_request() {
+    let (result, _project) = search_queue("", 9_999);
+    (result.exits(PASSED)).prints("worker → queue: GET /cgi-bin/work: all 12 faults");
 }

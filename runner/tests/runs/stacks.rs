@@ -408,6 +408,42 @@ fn the_faults_of_a_compose_file_wait_for_a_job_that_nothing_marks_as_one() {
 }
 
 #[test]
+fn a_compose_file_can_change_the_default_promises() {
+    let project = stack("");
+    let imported = |promises: &str| {
+        let services =
+            "services: {a: {image: localhost/a, stop_grace_period: 90s}, b: {image: localhost/a}}";
+        let text = format!("{services}\nx-chaosrun: {{check: 'a: true', {promises}}}");
+        write(&project, "compose.yaml", 0o644, text);
+        let mut import = program::command();
+        let output = import
+            .arg("import")
+            .arg(project.path("compose.yaml"))
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    for (promises, parts) in [
+        ("", ["deployment", "nodes=1", r#"stop-grace="1m30s""#]),
+        (
+            "tolerates: {down: 2, http-errors: false}",
+            ["http-errors=#false", "nodes=2", "standard-faults=#false"],
+        ),
+        (
+            "tolerates: {downtime: 1m, disks: [failing]}",
+            [r#"downtime="1m""#, r#"disks "failing""#, "deployment"],
+        ),
+    ] {
+        let text = imported(promises);
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        assert_eq!(
+            text.contains("random"),
+            !promises.contains("disks"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_stack_of_one_node_gets_no_network_faults() {
     let project = stack("");
     let has_partitions = |services: &str| {

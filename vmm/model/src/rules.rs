@@ -195,9 +195,13 @@ rules! {
         DirectSignals,
         /// A fault of a clock, and a held or reset connection, cause no burst.
         SparseBursts,
-        /// The first words of a text message are part of its send's [site](CALLS.md#calls). A cut link at a
-        /// call on a connection is the one to that connection's peer.
+        /// The name of a request, or the first words of a text, are part of its send's
+        /// [site](CALLS.md#calls). A cut link at a call on a connection is the one to that connection's peer.
+        /// In a stack, a connection fault at such a call hits only what the two send to each other.
         MessageSites,
+        /// A load that fails [waits](LOADS-AND-CHECKS.md#when-the-commands-run) ever longer before its next
+        /// run.
+        LoadBackoff,
         /// Nodes with disks load the module `crc32c_intel` if their kernel has it, as udev would.
         HardwareChecksums,
     }

@@ -49,6 +49,8 @@ pub(crate) struct NodeFaultState {
     pub accepts_requests: bool,
     /// Whether a program has become ready since the last crash; `None` if none ever has.
     pub is_ready: Option<bool>,
+    /// How often faults have ended one of its programs.
+    pub stops: u64,
     /// When it will have had enough time after its last restart to get its data back from its peers.
     pub caught_up_ns: u64,
     /// Whether a fault changed the date during this boot, before init accepted requests.
@@ -183,6 +185,15 @@ impl NodeFaultStates {
     /// Whether the node is powered on.
     pub fn is_up(&self, node: usize) -> bool {
         !self.all[node].down && !self.all[node].ended
+    }
+
+    /// How often faults have ended one of the node's programs.
+    pub fn stops(&self, node: usize) -> u64 {
+        self.all[node].stops
+    }
+
+    pub(crate) fn is_down(&self, node: usize) -> bool {
+        self.all[node].down
     }
 
     /// Whether the node has stopped by itself.

@@ -3,6 +3,7 @@
 
 mod commands;
 mod composer;
+pub(crate) mod patience;
 mod suite;
 
 use chaosrun_checkers::property::CheckResult;
@@ -15,6 +16,7 @@ use crate::control::queue::ScheduledEvent;
 use crate::{FaultStreams, PlanIndex};
 use commands::OneShotCommand;
 use composer::TestComposer;
+use patience::SuitePatience;
 use suite::SuiteState;
 
 /// An event that the test driver has scheduled.
@@ -40,6 +42,7 @@ pub struct TestDriver<'p> {
     random: FaultStreams,
     composer: TestComposer,
     suite: SuiteState,
+    pub(crate) patience: SuitePatience,
     commands: Vec<OneShotCommand>,
     /// Why the services are not healthy. It is known only in the quiet period.
     pub health_problem: Option<String>,
@@ -53,6 +56,7 @@ impl<'p> TestDriver<'p> {
             random: FaultStreams::new(tape),
             composer: TestComposer::default(),
             suite: SuiteState::default(),
+            patience: SuitePatience::default(),
             commands: Vec::new(),
             health_problem: None,
         }
@@ -94,7 +98,7 @@ impl<'p> TestDriver<'p> {
             DriverEvent::BeginTest => self.begin_test(at, control),
             DriverEvent::TestTick => self.test_tick(at, control),
             DriverEvent::StartWorkloads => control.signal_workloads("start"),
-            DriverEvent::RunLoad(index) => self.run_load(index, control),
+            DriverEvent::RunLoad(index) => self.run_load(at, index, control),
             DriverEvent::PollHealth => self.poll_health(at, control),
         }
     }

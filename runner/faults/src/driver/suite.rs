@@ -19,7 +19,6 @@ use chaosrun_outcome::outcome::Verdict;
 use chaosrun_outcome::outcome::time::human_duration;
 
 const MS: u64 = 1_000_000;
-const LOAD_PAUSE_NS: u64 = 50 * MS;
 const POLL_NS: u64 = 100 * MS;
 /// Loads go on for this long once all is healthy, so that connection pools drop their dead connections.
 const HEALTHY_LOAD_NS: u64 = 2_000 * MS;
@@ -120,8 +119,14 @@ impl TestDriver<'_> {
         }
     }
 
-    pub(super) fn run_load(&mut self, index: usize, control: &mut NodeControl<'_>) {
-        if self.suite.loads_stopped_ns.is_none() && !self.suite.is_hurried {
+    pub(super) fn run_load(&mut self, at: u64, index: usize, control: &mut NodeControl<'_>) {
+        if self.suite.loads_stopped_ns.is_some() || self.suite.is_hurried {
+            return;
+        }
+        if self.patience.is_resting(index, at) {
+            let again = ScheduledEvent::Driver(DriverEvent::RunLoad(index));
+            control.queue.add(at.saturating_add(POLL_NS), again);
+        } else {
             self.run_suite_command(index, control);
         }
     }
@@ -185,12 +190,15 @@ impl TestDriver<'_> {
     ) {
         if self.plan.suite[index].role == SuiteRole::Load {
             // The first runs after a fault may fail on connections that it broke.
-            let counts = self.suite.succeeded_loads.remove(&index) || control.last_fault.is_none();
+            let has_succeeded = self.suite.succeeded_loads.remove(&index);
+            let counts = has_succeeded || control.last_fault.is_none();
             if counts && let Some(started_ns) = finished_since {
                 self.suite.finished_loads.insert(index, started_ns);
             }
+            let backs_off =
+                !has_succeeded && finished_since.is_some() && self.plan.has(ModelRule::LoadBackoff);
             control.queue.add(
-                now.saturating_add(LOAD_PAUSE_NS),
+                self.patience.end_run(index, now, backs_off),
                 ScheduledEvent::Driver(DriverEvent::RunLoad(index)),
             );
         } else {
@@ -262,7 +270,8 @@ impl TestDriver<'_> {
         let awaits_checks = |this: &Self| {
             this.plan.has_checks() && !this.suite.is_checking && this.suite.done.is_none()
         };
-        if awaits_checks(self) {
+        if awaits_checks(self) && at >= self.patience.backoff_ns {
+            let waited_ns = waited_ns.min(at - self.patience.backoff_ns);
             self.approach_checks(at, waited_ns, control);
         }
         if self.suite.holds_last_step || awaits_checks(self) {
@@ -363,7 +372,10 @@ impl TestDriver<'_> {
     pub(crate) fn with_time_for_checks(&self, duration_ns: u64, control: &NodeControl<'_>) -> u64 {
         let done_ns = match &self.suite.done {
             Some((done_ns, _)) if self.plan.has_checks() => done_ns,
-            _ => return duration_ns.saturating_add(self.plan.check_time_ns()),
+            _ => {
+                let begin_ns = duration_ns.max(self.patience.backoff_ns);
+                return begin_ns.saturating_add(self.plan.check_time_ns());
+            }
         };
         let least_ns = if control.is_short && !self.index.has_workloads() {
             0

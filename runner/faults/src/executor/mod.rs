@@ -204,6 +204,11 @@ impl<'p> FaultExecutor<'p> {
         )
     }
 
+    /// Whether the services may still be backing off from a long outage.
+    pub const fn awaits_backoff(&self, now: u64) -> bool {
+        now < self.driver.patience.backoff_ns
+    }
+
     /// Whether the run may end as soon as everything is decided.
     pub const fn is_short(&self) -> bool {
         self.control.is_short
@@ -287,6 +292,12 @@ impl<'p> FaultExecutor<'p> {
             );
             self.control.now = id.at_ns();
             self.handle(id, event, policy);
+            if self.plan.faults.deployment.downtime_ns > 0 {
+                let is_out =
+                    |node| self.budget.is_impaired(node) || self.control.nodes.is_down(node);
+                let is_any_out = (0..self.plan.nodes.len()).any(is_out);
+                self.driver.patience.follow_outage(id.at_ns(), is_any_out);
+            }
         }
         self.is_advancing = false;
         self.log.step();

@@ -36,6 +36,7 @@ impl<'p> FaultExecutor<'p> {
             self.cue(Cue::ProgramsStopped(node), policy);
             let status = self.control.nodes.get_mut(node);
             status.expect_restart();
+            status.stops += 1;
             if let Some(CleanReboot::Stopping { programs, .. }) = &mut status.reboot {
                 *programs = programs.saturating_sub(1);
             }

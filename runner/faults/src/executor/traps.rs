@@ -146,14 +146,16 @@ impl<'p> FaultExecutor<'p> {
 
     /// Adds the trapped call, if there is one, to the event of a fault that starts.
     pub(crate) fn note_trapped_call(&mut self, fault: &mut InjectedFault) {
-        if let Some(CallEvent {
-            node,
-            call,
-            phase,
-            traits,
-            ..
-        }) = &self.calls.trapped
-        {
+        if let Some(event) = &self.calls.trapped {
+            let CallEvent {
+                node,
+                call,
+                phase,
+                traits,
+                request,
+                ..
+            } = event;
+            let server = crate::peer_of(self.plan, event).filter(|_| request.is_some());
             self.calls.injected = true;
             let call = FaultCall {
                 node: self.plan.nodes[*node].name.clone(),
@@ -163,6 +165,8 @@ impl<'p> FaultExecutor<'p> {
                 file: call.file.as_deref().map(str::to_owned),
                 port: call.port,
                 site: Some(call.site),
+                request: request.as_ref().map(|it| it.name.to_string()),
+                server: server.map(|node| self.plan.nodes[node].name.clone()),
                 nth: None,
                 elapsed_ns: Some(traits.elapsed_ns).filter(|ns| *ns > 0),
             };

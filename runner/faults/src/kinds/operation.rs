@@ -1,7 +1,7 @@
 //! Operation faults, which hit one system call, connection or file.
 
 use chaosrun_protocol::control::{Action as GuestAction, DAMAGE_FILE};
-use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, OperationCommand};
+use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, HttpErrors, OperationCommand};
 use serde::{Deserialize, Serialize};
 
 use super::{DrawContext, MS};
@@ -37,7 +37,7 @@ pub(crate) enum OperationFault {
     },
 }
 
-/// Draws the parameters of an operation fault. Files are never damaged at random.
+/// Draws the parameters of an operation fault, unless it is never random.
 pub(super) fn draw(
     kind: OperationFaultKind,
     draw: &mut DrawContext<'_>,
@@ -64,7 +64,10 @@ pub(super) fn draw(
         OperationFaultKind::ConnectionStall => OperationAction::ConnectionStall { connection },
         OperationFaultKind::ConnectionReset => OperationAction::ConnectionReset { connection },
         OperationFaultKind::ConnectionHold => OperationAction::ConnectionHold { connection },
-        OperationFaultKind::FileCorrupt | OperationFaultKind::FileTruncate => return None,
+        OperationFaultKind::ConnectionSplit
+        | OperationFaultKind::HttpError
+        | OperationFaultKind::FileCorrupt
+        | OperationFaultKind::FileTruncate => return None,
     })
 }
 
@@ -103,6 +106,21 @@ impl FaultResolver<'_> {
             OperationAction::ConnectionReset { connection } => {
                 return self.prepare_connection(name, connection, ConnectionFaultKind::Reset);
             }
+            OperationAction::ConnectionSplit { connection, at } => (
+                self.prepare_connection(name, connection, ConnectionFaultKind::Split(*at))?,
+                Vec::from_iter(at.map(|at| ("at", at.into()))),
+            ),
+            &OperationAction::HttpError {
+                ref connection,
+                status,
+                handled,
+                times,
+            } => {
+                let kind = ConnectionFaultKind::HttpErrors(HttpErrors::new(status, handled, times));
+                let mut details = vec![("status", status.into()), ("handled", handled.into())];
+                details.extend((times > 1).then(|| ("times", times.into())));
+                (self.prepare_connection(name, connection, kind)?, details)
+            }
             OperationAction::FileCorrupt {
                 target,
                 path,
@@ -136,18 +154,31 @@ impl FaultResolver<'_> {
             .then_some(prepared)
     }
 
+    /// The other end of the trapped call's connection, if the only sender is one of its ends. The services of
+    /// a stack often all have the same port.
+    fn other_end(&self, senders: &[usize]) -> Option<usize> {
+        let call = self.trapped.filter(|_| self.index.is_stack)?;
+        let peer = crate::peer_of(self.plan, call)?;
+        match *senders {
+            [sender] if sender == call.node => Some(peer),
+            [sender] if sender == peer => Some(call.node),
+            _ => None,
+        }
+    }
+
     fn prepare_connection(
         &mut self,
         name: &str,
         filter: &ConnectionFilter,
         kind: ConnectionFaultKind,
     ) -> Option<PreparedFault> {
-        let from = self.pick_targets(name, &filter.target, |_, _| true)?;
+        let mut from = self.pick_targets(name, &filter.target, |_, _| true)?;
         let mut prepared = PreparedFault::default();
-        let receivers = self
-            .members(&filter.to)
-            .into_iter()
-            .map(|node| &self.plan.nodes[node]);
+        let mut receivers = self.members(&filter.to);
+        if let Some(other) = self.other_end(&from).filter(|it| receivers.contains(it)) {
+            receivers = vec![other];
+        }
+        let receivers = receivers.into_iter().map(|node| &self.plan.nodes[node]);
         // Connections to shared volumes are never affected.
         let to = (filter.to != "all" || receivers.len() < self.plan.nodes.len()).then(|| {
             let names = Vec::from_iter(receivers.clone().map(|node| node.name.as_str()));
@@ -165,6 +196,10 @@ impl FaultResolver<'_> {
             .extend(port.map(|port| ("port", port.into())));
         prepared.targets.extend(&from);
         prepared.cost.lasts = true;
+        // No fault can name the node of a load.
+        if matches!(kind, ConnectionFaultKind::Split(_)) && from == self.members("all") {
+            from.extend(self.index.suite_nodes());
+        }
         let fault = ConnectionFault {
             from,
             to,

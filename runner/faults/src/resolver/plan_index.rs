@@ -58,9 +58,14 @@ impl<'p> PlanIndex<'p> {
 
     /// The length of a fault or a delay that starts at `now`, and has `ns` in the plan.
     pub fn duration(&self, now: u64, ns: u64) -> u64 {
-        self.nearby
+        let varied_ns = self
+            .nearby
             .as_ref()
-            .map_or(ns, |nearby| nearby.duration(now, ns))
+            .map_or(ns, |nearby| nearby.duration(now, ns));
+        match self.plan.faults.deployment.downtime_ns {
+            0 => varied_ns,
+            promised_ns => varied_ns.min(promised_ns.max(ns)),
+        }
     }
 
     /// The node whose faults `node` takes in this run.

@@ -46,6 +46,16 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         let value = value.map_or("never published".to_owned(), |value| value.to_string());
         let _ = writeln!(out, "  {:<17} {value}", text::line(goal, 40));
     }
+    let requests = Vec::from_iter(exploration.trials.iter().flat_map(|it| it.request_lines()));
+    if !requests.is_empty() {
+        let _ = writeln!(
+            out,
+            "\n  The requests between services, and the faults that each has had\n"
+        );
+    }
+    for line in requests {
+        let _ = writeln!(out, "  {}", text::line(&line, 400));
+    }
     call_sites_table(out, &exploration.call_sites);
 }
 

@@ -23,6 +23,9 @@ pub struct ContainerSpec {
     pub init: bool,
     /// The number of the signal that replaces the image's `StopSignal`.
     pub stop_signal: Option<i32>,
+    /// The time that a drawn restart gives it to exit after that signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_grace_ns: Option<u64>,
     /// Commands that run in the container each time it has started.
     pub post_start: Vec<PostStartCommand>,
     /// The properties of the image that the rest of the plan depends on.

@@ -38,7 +38,7 @@ pub use node::{CrashState, NodeAction};
 pub use operation::{ConnectionFilter, InjectableError, OperationAction};
 pub use process::ProcessAction;
 pub use role::{FOLLOWER_SET, LEADER, LiveSet, RoleEvidence, RoleSpec};
-pub use tolerance::{FaultSizes, ToleratedFaults, Upgrade};
+pub use tolerance::{DeploymentFaults, FaultSizes, ToleratedFaults, Upgrade};
 
 /// All faults of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -86,6 +86,9 @@ pub struct FaultPlan {
     /// The faults that excuse no outage, because `tolerates` promises them beside one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerated: Option<ToleratedFaults>,
+    /// What a stack promises about its deployment.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub deployment: DeploymentFaults,
     /// The canary of a run of `--canaries`. Such a run is never stored.
     #[serde(skip)]
     pub canary: Option<Canary>,

@@ -5,6 +5,10 @@ use super::model::{GuestSource, NodeSpec, Plan};
 use super::workload::{WORKLOAD_NODE, WorkloadSpec};
 use crate::scenario::vocab::FaultKind;
 
+/// Docker's default. A program that ignores its signal would use up a timeline in any much longer time.
+const STOP_GRACE_NS: u64 = 10_000_000_000;
+const MAX_STOP_GRACE_NS: u64 = 30_000_000_000;
+
 /// The name of the set of the nodes that a kind of fault spares.
 pub(super) fn spared_set(kind: FaultKind) -> String {
     format!("spared from {}", kind.name())
@@ -67,6 +71,13 @@ impl Plan {
         spared
             .zip(self.nodes.get(index))
             .is_some_and(|(all, node)| all.contains(&node.name))
+    }
+
+    /// The time that the programs of the node with this index get to exit after their stop signal.
+    pub fn stop_grace_ns(&self, index: usize) -> u64 {
+        let programs = self.nodes[index].workloads.iter();
+        let own = programs.filter_map(|it| self.guests.get(&it.guest)?.container.stop_grace_ns);
+        own.max().unwrap_or(STOP_GRACE_NS).min(MAX_STOP_GRACE_NS)
     }
 
     /// Whether the node is a Compose service, which finds the others through DNS.

@@ -1,6 +1,8 @@
 //! Compose files as scenarios. `chaosrun-compose` translates the services, and this module validates
 //! the result like any other document and adds default settings.
 
+mod defaults;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,7 +10,6 @@ use chaosrun_compose::{
     ComposeHost, ComposeOptions, ComposeScope, ComposeSpan, Declaration, DeclarationValue,
     translate,
 };
-use chaosrun_model::ModelRule;
 
 use super::access::{HostAccess, ScenarioDir};
 use super::block::ScenarioBlock;
@@ -17,36 +18,6 @@ use super::source::{ScenarioSyntax, SourceMap, Span, read_text};
 use super::tree::{RawValue, TreeEntry, TreeValue};
 use super::validate::BlockValidator;
 use super::{codes, kdl, vocab};
-
-/// The settings that come with the services. Real stacks are slow to start, so all seeds share one start.
-const DEFAULTS: &str = r#"
-schema 1
-properties { service-checks; }
-ready on="auto" within="5m" seed=1"#;
-
-/// Continues the last line of the defaults. Nobody has chosen the targets of the faults below, so they must
-/// not hit a job.
-const WAIT_FOR_JOBS: &str = r#" wait-for-jobs="1m""#;
-
-/// The faults of a Compose file that is run by itself.
-const NETWORK_FAULTS: &str = r#"random "1/3s" from="partition,latency,loss" target="role:service""#;
-const OTHER_FAULTS: &str = r#"
-    random "1/5s" from="process-kill,pause,kill" target="role:service" spare-tests=#true"#;
-const BUDGET: &str = "\n    budget nodes=1\n";
-
-/// The settings that follow those faults.
-const WITHOUT_CHECKS: &str = r#"
-    quiet "12s"
-}
-run duration="30s"
-"#;
-
-/// With checks, the run lasts until they have finished, and a search is worth its time.
-const WITH_CHECKS: &str = r#"
-    quiet "5s"
-}
-run duration="23s"
-"#;
 
 /// Reads Compose files on behalf of the scenario loader.
 pub(super) struct ComposeLoader<'a> {
@@ -181,28 +152,17 @@ impl ComposeLoader<'_> {
         if has_errors {
             return None;
         }
-        let faults = default_faults(&translation.declarations, scope.model);
-        let mut entries: Vec<TreeEntry> = translation.declarations.into_iter().map(entry).collect();
-        let has_checks = self.outer.has_checks || entries.iter().any(|entry| entry.key == "check");
-        let mut defaults = DEFAULTS.to_owned();
-        if is_standalone {
-            let wait = if ModelRule::AwaitedJobs.applies_to(scope.model) {
-                WAIT_FOR_JOBS
-            } else {
-                ""
-            };
-            let rest = if has_checks {
-                WITH_CHECKS
-            } else {
-                WITHOUT_CHECKS
-            };
-            defaults.extend([wait, "\nfaults {\n", &faults, BUDGET, rest]);
-            defaults += match ModelRule::LongStackTimelines.applies_to(scope.model) {
-                _ if !has_checks => "",
-                true => "explore rounds=1 branches=12\n",
-                false => "explore rounds=2 branches=12\n",
-            };
-        }
+        let mut declarations = translation.declarations;
+        let has_checks = self.outer.has_checks || declarations.iter().any(|it| it.key == "check");
+        let defaults = match is_standalone {
+            true => defaults::standalone(&mut declarations, has_checks, scope.model),
+            false => {
+                // The scenario chooses the faults.
+                declarations.retain(|it| it.key != "tolerates");
+                defaults::DEFAULTS.to_owned()
+            }
+        };
+        let mut entries: Vec<TreeEntry> = declarations.into_iter().map(entry).collect();
         let mut defaults = kdl::parse(&defaults, at.file, self.diags);
         set_spans(&mut defaults, at);
         entries.extend(defaults);
@@ -216,52 +176,6 @@ impl ComposeLoader<'_> {
         };
         Some(validator.block(&vocab::ROOT, &[name], &entries, at))
     }
-}
-
-/// The default `random` blocks, without one that could hit nothing.
-fn default_faults(declarations: &[Declaration], model: u32) -> String {
-    let has = |parent: &Declaration, key: &str, values: &[&str]| {
-        let values = Vec::from_iter(
-            values
-                .iter()
-                .map(|it| DeclarationValue::Text((*it).to_owned())),
-        );
-        let is_one = |it| values.contains(it);
-        parent
-            .children
-            .iter()
-            .any(|it| it.key == key && it.args.iter().any(is_one))
-    };
-    let all = |key: &'static str| declarations.iter().filter(move |it| it.key == key);
-    let is_left_out =
-        |node: &Declaration| all("leave-out").any(|it| it.args.contains(&node.args[0]));
-    let services = || all("node").filter(|it| has(it, "role", &["service"]) && !is_left_out(it));
-    let exposed = |faults: &[[&str; 2]]| {
-        let is_spared =
-            |node, [kind, family]: [&str; 2]| has(node, "spared-from", &["all", kind, family]);
-        services()
-            .filter(|node| faults.iter().any(|it| !is_spared(node, *it)))
-            .count()
-    };
-    // No network fault can hit a single node.
-    let has_links = match ModelRule::OpenPolicies.applies_to(model) {
-        true => exposed(&["partition", "latency", "loss"].map(|kind| [kind, "network"])) > 1,
-        false => {
-            !ModelRule::NoLoneNetworkFaults.applies_to(model)
-                || all("node").count() > 1 + all("leave-out").count()
-        }
-    };
-    let has_targets = !ModelRule::OpenPolicies.applies_to(model)
-        || exposed(&[
-            ["process-kill", "process"],
-            ["pause", "node"],
-            ["kill", "node"],
-        ]) > 0;
-    let blocks = [(has_links, NETWORK_FAULTS), (has_targets, OTHER_FAULTS)];
-    blocks
-        .into_iter()
-        .filter_map(|(is_useful, text)| is_useful.then_some(text))
-        .collect()
 }
 
 fn span(span: ComposeSpan) -> Span {

@@ -82,6 +82,7 @@ const LEFT_OUT: &[&str] = &[
     "groups",
     "init",
     "stop-signal",
+    "stop-grace",
     "image-volumes",
     "post-start",
     "hostname",

@@ -128,6 +128,9 @@ pub struct TrialSummary {
     pub singles: BTreeMap<String, TriedCount>,
     /// The reactions that had moments of their own.
     pub reactions: Vec<ReactionSummary>,
+    /// The requests between the services of a stack, each with the classes of faults that suit it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub requests: BTreeMap<String, BTreeMap<String, TriedCount>>,
 }
 
 /// The interruptions of a system's reaction to one class of faults.
@@ -137,6 +140,23 @@ pub struct ReactionSummary {
     pub fault: String,
     /// The moments at which each class of faults was tried.
     pub interruptions: BTreeMap<String, TriedCount>,
+}
+
+impl TrialSummary {
+    /// A line for each request, with the faults that it has had.
+    pub fn request_lines(&self) -> impl Iterator<Item = String> {
+        self.requests.iter().map(|(request, faults)| {
+            let tried = faults.iter().filter(|(_, count)| count.tried > 0);
+            let tried = Vec::from_iter(tried.map(|(name, _)| name.as_str()));
+            match (tried.len(), faults.len()) {
+                (0, _) => format!("{request}: no fault yet"),
+                (count, all) if count == all => format!("{request}: all {all} faults"),
+                (count, all) => {
+                    format!("{request}: {count} of {all} faults ({})", tried.join(", "))
+                }
+            }
+        })
+    }
 }
 
 impl fmt::Display for TrialSummary {

@@ -7,7 +7,9 @@ use super::time::human_duration;
 use chaosrun_language::scenario::scalar::signed_duration;
 
 /// Details of a fault that are bookkeeping, or that its sentence has already.
-const UNLISTED: [&str; 15] = [
+const UNLISTED: [&str; 17] = [
+    "status",
+    "handled",
     "role_presumed",
     "by_role",
     "call",
@@ -112,8 +114,11 @@ impl InjectedFault {
     /// has ended.
     pub fn in_words(&self, lasted_ns: Option<u64>) -> String {
         let named = &self.details.named;
-        let mut sentence = self.effect();
         let rough = |ns: Option<u64>| ns.filter(|ns| *ns > 0).map(rough_duration);
+        if let Some(sentence) = self.fate_of_request(rough(lasted_ns.or(self.max_duration_ns))) {
+            return sentence;
+        }
+        let mut sentence = self.effect();
         let restart = named.get("restart-after").map(plain_value);
         sentence += &match (rough(lasted_ns), rough(self.max_duration_ns), restart) {
             (Some(real), Some(planned), _) | (Some(real), _, Some(planned)) if real != planned => {
@@ -192,11 +197,74 @@ impl InjectedFault {
             "connection-delay" => format!("a connection of {nodes} was delayed"),
             "connection-stall" => format!("a connection of {nodes} stalled"),
             "connection-hold" => format!("the data of a connection of {nodes} was held back"),
+            "connection-split" => format!("messages from {nodes} arrived in parts"),
+            "http-error" => self.http_error(&nodes),
             "join" => format!("{nodes} joined"),
             "restart" if text("grace").is_some() => format!("{nodes} {was} rebooted cleanly"),
             "connection-reset" => format!("a connection of {nodes} was reset"),
             _ => format!("{} on {nodes}", self.specific_kind()),
         }
+    }
+
+    /// What a fault of a connection has done to the named request at which it was injected.
+    fn fate_of_request(&self, length: Option<String>) -> Option<String> {
+        let named = &self.details.named;
+        let call = |key: &str| named.get("call")?[key].as_str();
+        let (client, server, request) = (call("node")?, call("server")?, call("request")?);
+        let hits_reply = match self.subject()? {
+            _ if call("phase")? != "before" => return None,
+            node if node == client => false,
+            node if node == server => true,
+            _ => return None,
+        };
+        let is_handled = named.get("handled").is_some_and(|it| *it == true);
+        Some(match (&*self.name, hits_reply) {
+            ("connection-reset", false) => {
+                format!("the connection was reset as {client} sent `{request}` to {server}")
+            }
+            ("connection-reset", true) => {
+                format!("the reply of {server} to `{request}` from {client} was lost in a reset")
+            }
+            ("connection-hold", false) => {
+                format!(
+                    "`{request}` from {client} reached {server} {} late",
+                    length?
+                )
+            }
+            ("connection-hold", true) => {
+                format!(
+                    "the reply of {server} to `{request}` reached {client} up to {} late",
+                    length?
+                )
+            }
+            ("http-error", false) => {
+                let status = named.get("status")?;
+                let when = if is_handled { "after" } else { "before" };
+                let others = match (named.get("times"), length) {
+                    (Some(_), Some(length)) => format!(", and for other requests within {length}"),
+                    (Some(_), None) => ", and for other requests".to_owned(),
+                    (None, _) => String::new(),
+                };
+                format!(
+                    "{client} got {status} for `{request}` {when} {server} had handled it{others}"
+                )
+            }
+            _ => return None,
+        })
+    }
+
+    fn http_error(&self, clients: &str) -> String {
+        let named = &self.details.named;
+        let status = named.get("status").map(plain_value).unwrap_or_default();
+        let which = match named.contains_key("times") {
+            true => "requests",
+            false => "a request",
+        };
+        let fate = match named.get("handled").is_some_and(|it| *it == true) {
+            true => "had handled",
+            false => "never got",
+        };
+        format!("{clients} got status {status} for {which} that the server {fate}")
     }
 
     /// The node that had the fault's `role`: its only target, or the first that is alone on its side.
@@ -286,6 +354,12 @@ fn trigger(call: &Value) -> Option<String> {
         _ => String::new(),
     };
     let node = call["node"].as_str()?;
+    if let Some(request) = call["request"].as_str() {
+        let server = call["server"]
+            .as_str()
+            .map_or(object, |it| format!(" to {it}"));
+        return Some(format!(", {when} {node} sent `{request}`{server}"));
+    }
     let caller = if node == program {
         node.to_owned()
     } else {
@@ -381,5 +455,35 @@ mod tests {
             assert!(fault.in_words(None).ends_with(&format!("(by {words})")));
             assert_eq!(plain_value(&drift.into()), drift);
         }
+    }
+
+    #[test]
+    fn a_fault_at_a_request_is_told_by_what_happened_to_that() {
+        let call = serde_json::json!({
+            "node": "orders", "server": "payments", "request": "POST /charges", "phase": "before",
+            "syscall": "send", "program": "node", "port": 80,
+        });
+        let words = |kind, node, details: &[(&str, Value)]| {
+            let fault = InjectedFault::new(kind, "operation", &[node]).with("call", call.clone());
+            let fault =
+                (details.iter()).fold(fault, |it, (name, value)| it.with(name, value.clone()));
+            fault.in_words(Some(1_300_000_000))
+        };
+        assert_eq!(
+            words(
+                "http-error",
+                "orders",
+                &[("status", 503.into()), ("handled", true.into())]
+            ),
+            "orders got 503 for `POST /charges` after payments had handled it"
+        );
+        assert_eq!(
+            words("connection-hold", "payments", &[]),
+            "the reply of payments to `POST /charges` reached orders up to 1.3 s late"
+        );
+        assert_eq!(
+            words("process-kill", "orders", &[]),
+            "orders was killed for 1.3 s, just before orders sent `POST /charges` to payments"
+        );
     }
 }

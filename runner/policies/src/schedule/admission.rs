@@ -76,9 +76,12 @@ impl PolicyContext<'_, '_> {
         if self.defer_to_next_call(fault) {
             return true;
         }
-        let Some(prepared) = self.resolve(|it| it.prepare(name, &fault.action)) else {
+        let Some(mut prepared) = self.resolve(|it| it.prepare(name, &fault.action)) else {
             return false;
         };
+        if self.schedule.is_beyond_budget {
+            prepared.cost.nodes.clear();
+        }
         let purpose = match name.as_str() {
             ENVIRONMENT => FaultPurpose::Environment,
             BARE_STOP => FaultPurpose::BareStop,

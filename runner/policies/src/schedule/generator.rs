@@ -5,8 +5,9 @@ use chaosrun_vmm::tape::fault_stream;
 use super::ScheduleTimer;
 use crate::PolicyContext;
 use chaosrun_faults::{DrawContext, draw_effect};
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::fault::{
-    ActionUse, FaultEffect, FaultGenerator, FaultSpec, FaultTarget, NodePick,
+    ActionUse, FaultEffect, FaultGenerator, FaultSpec, FaultTarget, NodePick, ProcessAction,
 };
 use chaosrun_language::plan::model::GuestSource;
 use chaosrun_language::scenario::vocab::{ClockKind, Family, FaultKind, ProcessKind};
@@ -165,6 +166,19 @@ impl<'p> PolicyContext<'_, 'p> {
         }
     }
 
+    /// The longest grace period of the Compose services that a restart of this block may hit.
+    fn grace_of_services(&self, generator: &FaultGenerator) -> Option<u64> {
+        let plan = self.plan;
+        let mut nodes = self.schedule.index.node_set(&generator.target.from);
+        if let Some(victim) = self.schedule.victim.filter(|it| nodes.contains(it)) {
+            nodes = vec![victim];
+        }
+        nodes.retain(|node| {
+            plan.has(ModelRule::OpenPolicies) && plan.discovers_services(&plan.nodes[*node])
+        });
+        nodes.into_iter().map(|node| plan.stop_grace_ns(node)).max()
+    }
+
     /// Draws a fault as a `random` block would. Returns `None` for a kind that is never drawn.
     pub fn draw_fault(&mut self, generator: &FaultGenerator, kind: FaultKind) -> Option<FaultSpec> {
         // Hitting `all` nodes at once would exceed any budget, so a random fault hits one of them.
@@ -223,7 +237,12 @@ impl<'p> PolicyContext<'_, 'p> {
             duration: generator.duration,
             memory_bytes: memory.unwrap_or(0),
         };
-        let action = draw_effect(kind, &mut from)?;
+        let mut action = draw_effect(kind, &mut from)?;
+        if let FaultEffect::Process(ProcessAction::ProcessRestart { grace_ns, .. }) = &mut action
+            && let Some(own_ns) = self.grace_of_services(generator)
+        {
+            *grace_ns = own_ns.min(left_ns).max(1);
+        }
         // A fault that restarts its target has used the duration as the restart delay.
         let duration = action.restart_after().is_none() && kind.family() != Family::Action;
         Some(FaultSpec {

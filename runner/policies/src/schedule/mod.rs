@@ -70,6 +70,8 @@ pub(crate) struct Schedule<'p> {
     pub roles: RoleTable,
     /// The node that a fault with one random target must hit.
     pub victim: Option<usize>,
+    /// Whether the node of the next fault does not count against the budget.
+    pub is_beyond_budget: bool,
     pub bias: ScheduleBias,
 }
 
@@ -88,6 +90,7 @@ impl<'p> Schedule<'p> {
             generator_waits: vec![0; plan.faults.random.len()],
             gap_retries: 0,
             victim: None,
+            is_beyond_budget: false,
             bias: ScheduleBias::default(),
         }
     }

@@ -390,6 +390,7 @@ fn faults_keep_to_the_durations_that_their_block_states() {
 #[test]
 fn each_step_survives_its_stored_form() {
     let mut aims = vec![TrialAim::Leader, TrialAim::Follower, TrialAim::Line(3)];
+    aims.extend([TrialAim::Request, TrialAim::Peer(1), TrialAim::Lasting(45)]);
     let phases = [CallPhase::Before, CallPhase::After, CallPhase::Flush(1)];
     aims.extend(phases.map(|phase| TrialAim::Call(u32::MAX, phase)));
     for fault in (0..).map_while(|number| TrialFault::try_from(number).ok()) {
@@ -404,5 +405,5 @@ fn each_step_survives_its_stored_form() {
         }
     }
     assert!(TrialStep::try_from([u32::MAX, 0, 0, 0]).is_err());
-    assert!(TrialStep::try_from([1, 0, 24, 0]).is_err());
+    assert!(TrialStep::try_from([1, 0, 36, 0]).is_err());
 }

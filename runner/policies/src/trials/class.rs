@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::released::{allows_lag, suits_dense_timelines};
 
+use super::StackFault;
+
 const PARTITION: FaultKind = FaultKind::Network(NetworkKind::Partition);
 /// The writes of successively longer surges.
 pub(super) const SURGE_WRITES: [u64; 4] = [64, 256, 1_024, 4_096];
@@ -60,6 +62,8 @@ pub enum TrialFault {
     Action(u8),
     /// A fault of this kind.
     Kind(FaultKind),
+    /// A fault that only the trials of a stack have.
+    Stack(StackFault),
 }
 
 impl TrialFault {
@@ -116,6 +120,7 @@ impl TrialFault {
             .chain(surges)
             .chain(kinds)
             .chain(actions)
+            .chain(StackFault::ALL.map(Self::Stack))
     }
 
     /// The classes that a plan allows at a node.
@@ -175,6 +180,10 @@ impl TrialFault {
     ) -> Option<(&FaultGenerator, FaultKind)> {
         let name = &plan.nodes.get(node)?.name;
         let has_node = |set: &String| plan.node_sets.get(set).is_some_and(|it| it.contains(name));
+        if let Self::Stack(fault) = self {
+            let implying = fault.implied_by(plan, node).iter();
+            return implying.copied().find_map(|it| it.generator(plan, node));
+        }
         let mut generators = plan.faults.random.iter().filter(|it| {
             has_node(&it.target.from)
                 && it.start_ns == 0
@@ -242,7 +251,7 @@ impl TrialFault {
                 kind,
                 FaultKind::Disk(DiskKind::DiskWriteError | DiskKind::DiskFull)
             ),
-            Self::Kind(_) => false,
+            Self::Kind(_) | Self::Stack(_) => false,
         }
     }
 
@@ -273,6 +282,7 @@ impl TrialFault {
             }
             Self::Action(index) => actions.get(usize::from(index)).map_or("action", |it| it),
             Self::Kind(kind) => kind.name(),
+            Self::Stack(fault) => fault.name(),
         };
         name.to_owned()
     }

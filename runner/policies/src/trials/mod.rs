@@ -10,6 +10,7 @@ mod pace;
 mod record;
 mod recurring;
 mod sequel;
+pub mod stack;
 mod step;
 mod strike;
 mod targets;
@@ -22,13 +23,14 @@ use chaosrun_vmm::trace::CallTrap;
 use crate::{CallWatch, FaultPolicy, GuestOutput, PolicyContext, PolicyEvent, Timers, Traps};
 pub use class::TrialFault;
 use moments::MomentRecorder;
-pub use moments::{MAX_MOMENTS, Moment, MomentCounts, MomentKind, SeenMoment};
+pub use moments::{MAX_MOMENTS, Moment, MomentCounts, MomentKind, SeenMoment, SeenRequest};
 use pace::{Pace, Readiness};
 pub use record::{InjectedStep, SurgeEnd, TrialRecord};
 use recurring::RestingStep;
 use sequel::PendingSequel;
+pub use stack::StackFault;
 pub use step::{TrialAim, TrialStep};
-use strike::HeldFault;
+use strike::{Ending, HeldFault};
 pub use targets::replicas_of;
 
 const STREAM: &str = "trial";
@@ -36,6 +38,8 @@ const MS: u64 = 1_000_000;
 const TICK_NS: u64 = 20 * MS;
 /// A routine call waits this long on one replica, and twice as long on all, before the next step's turn.
 const AIM_PATIENCE_NS: u64 = 200 * MS;
+/// A stack's load sends only a few requests a second, and pauses between its runs.
+const STACK_AIM_PATIENCE_NS: u64 = 800 * MS;
 /// The work that a line announces takes a while, so half of the faults at lines come this much later.
 const LINE_DELAY_NS: (u64, u64) = (MS, 256 * MS);
 /// No further step strikes while this many nodes are out.
@@ -87,6 +91,10 @@ pub struct TrialPolicy {
     injected: Vec<InjectedStep>,
     /// The step of each recurring fault.
     recurrences: Vec<usize>,
+    /// The steps that it has aimed at requests itself, each with the request's server.
+    aimed: Vec<(TrialStep, Option<usize>)>,
+    /// The faults that wait or have waited in vain for a reply: when each began, and its place in `injected`.
+    unanswered: Vec<(u64, usize)>,
 }
 
 impl FaultPolicy for TrialPolicy {
@@ -143,11 +151,27 @@ impl TrialPolicy {
         self.injected.len()
     }
 
+    /// Changes whenever a stack has recovered and rested, just before its next fault.
+    pub const fn stack_rests(&self) -> u64 {
+        self.pace.rests.count
+    }
+
     /// What has happened since the last fork.
     pub fn record(&self) -> TrialRecord {
+        let mut injected = self.injected.clone();
+        let missed = self
+            .unanswered
+            .iter()
+            .filter_map(|(_, index)| injected[*index].step.take());
+        let missed = missed.map(|index| self.steps[index]).collect();
+        let struck = injected.iter().filter_map(|it| Some(self.steps[it.step?]));
+        let is_aimed = |step: &TrialStep| self.aimed.iter().any(|(it, _)| it == step);
         TrialRecord {
             moments: self.recorder.moments(),
-            injected: self.injected.clone(),
+            requests: self.recorder.requests.values().cloned().collect(),
+            aimed: struck.filter(is_aimed).collect(),
+            missed,
+            injected,
             recurrences: self.recurrences.clone(),
             calm_intervals: self.recorder.calm.count,
             surge: self.surge,
@@ -177,7 +201,11 @@ impl TrialPolicy {
                 .filter(|_| plan.is_server(node))
         };
         self.recorder.first_replicas = (0..plan.nodes.len()).map(first_replica).collect();
-        cx.schedule_role_tick(cx.now);
+        self.recorder.is_stack = cx.schedule.index.is_stack;
+        // The service that sends most is no leader.
+        if !self.recorder.is_stack {
+            cx.schedule_role_tick(cx.now);
+        }
         let first_ns = cx.now + TICK_NS + WARM_UP_NS * u64::from(earlier.steps.is_empty());
         self.timers.set(first_ns, TrialTimer::Tick, cx.executor);
         if earlier.steps.is_empty() {
@@ -193,7 +221,13 @@ impl TrialPolicy {
 
     fn follow(&mut self, node: usize, output: GuestOutput<'_>, cx: &mut PolicyContext<'_, '_>) {
         match output {
-            GuestOutput::Call(call) => self.recorder.on_call(call, cx),
+            GuestOutput::Call(call) => {
+                self.recorder.on_call(call, cx);
+                if let Some(began_ns) = self.pace.on_call(call, cx) {
+                    self.unanswered
+                        .retain(|(other_ns, _)| *other_ns != began_ns);
+                }
+            }
             GuestOutput::Activity {
                 rare_class: Some(class),
                 ..
@@ -248,13 +282,17 @@ impl TrialPolicy {
         self.time_sequel(cx);
         self.follow_outages(cx);
         self.wake_steps(cx);
+        let patience_ns = match self.recorder.is_stack {
+            true => STACK_AIM_PATIENCE_NS,
+            false => AIM_PATIENCE_NS,
+        };
         match (self.aiming, readiness) {
             // Another crash could revive a stuck system, and so hide it from the final checks.
             (_, Readiness::Stuck) => cx.move_quiet_period(cx.now + 1),
             (Some((index, since_ns)), _) => match cx.now - since_ns {
-                AIM_PATIENCE_NS => self.arm(index, true, cx),
+                waited_ns if waited_ns == patience_ns => self.arm(index, true, cx),
                 // Its trap stays armed.
-                waited_ns if waited_ns >= 3 * AIM_PATIENCE_NS => self.aiming = None,
+                waited_ns if waited_ns >= 3 * patience_ns => self.aiming = None,
                 _ => {}
             },
             _ if self.pace.outages(cx) >= MAX_OUTAGES => {}
@@ -324,7 +362,7 @@ impl TrialPolicy {
                 _ if step.recurs() => self.start_recurring(self.next, cx),
                 TrialAim::Line(_) => self.lines.push(self.next),
                 TrialAim::Call(..) => self.arm(self.next, true, cx),
-                TrialAim::Leader | TrialAim::Follower => return,
+                _ => return,
             }
             self.next += 1;
         }
@@ -344,12 +382,22 @@ impl TrialPolicy {
         self.next += 1;
         if step.fault == TrialFault::EndOfCrashes {
             self.is_in_tail = true;
+            if self.recorder.is_stack {
+                self.traps.disarm(|_| true, cx.executor);
+            }
             return self.take_turn(cx);
         }
         match step.aim {
             TrialAim::Call(..) => self.arm(index, false, cx),
             TrialAim::Line(_) => self.lines.push(index),
-            TrialAim::Leader | TrialAim::Follower => {
+            TrialAim::Request => {
+                let Some(aimed) = self.aim_at_request(step, cx) else {
+                    return;
+                };
+                self.steps[index] = aimed;
+                self.arm(index, false, cx);
+            }
+            TrialAim::Leader | TrialAim::Follower | TrialAim::Peer(_) | TrialAim::Lasting(_) => {
                 if let Some(node) = cx.draw_in_role(step) {
                     self.strike_step(index, node, cx);
                 }
@@ -402,13 +450,25 @@ impl TrialPolicy {
         }
         let mut started = match fault {
             TrialFault::Wait => Some(HeldFault::wait(node, cx)),
+            TrialFault::RESTART | TrialFault::Stack(_) if self.recorder.is_stack => {
+                let aim = step.map_or(TrialAim::Leader, |it| self.steps[it].aim);
+                stack::strike(fault, (node, aim), self.pace.rests.longest_start_ns, cx)
+            }
+            TrialFault::Stack(_) => return,
             _ => strike::strike(fault, node, false, cx),
         };
         // That makes room in the budget.
-        if started.is_none() && cx.plan.faults.budget.nodes.is_some() && self.pace.end_all(cx) {
+        if started.is_none()
+            && !self.recorder.is_stack
+            && cx.plan.faults.budget.nodes.is_some()
+            && self.pace.end_all(cx)
+        {
             started = strike::strike(fault, node, false, cx);
         }
         let Some(mut strike) = started else { return };
+        if let Ending::Reply { .. } = strike.ending {
+            self.unanswered.push((strike.began_ns, self.injected.len()));
+        }
         self.injected.push(InjectedStep { fault, step });
         let is_turn = step.is_some_and(|it| !self.steps[it].is_rare);
         if is_turn || self.recorder.cause.is_none() {
@@ -421,7 +481,9 @@ impl TrialPolicy {
             || cx.stream(STREAM).below(2) == 0,
             |it| self.steps[it].is_alone,
         );
-        self.draw_sequel(&strike, is_alone, cx);
+        if !self.recorder.is_stack {
+            self.draw_sequel(&strike, is_alone, cx);
+        }
         // Damage shows only if the disturbed work gets to its end, which a third fault could prevent.
         let is_pair = !is_turn || self.sequel.is_some() && fault != TrialFault::Wait;
         if is_alone && is_pair {

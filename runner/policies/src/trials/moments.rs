@@ -1,19 +1,19 @@
 //! Moments: the calls and log lines of servers at which a later trial can interrupt them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_faults::{mounted_disk, peer_of};
 use chaosrun_language::plan::Plan;
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
-use super::{MS, TrialFault};
+use super::{MS, TrialFault, stack};
 use crate::PolicyContext;
 
 /// The limit for each kind, so that endless log lines or messages do not crowd out the others.
 const MAX_OF_KIND: usize = 384;
 /// The limit for all kinds.
-pub const MAX_MOMENTS: usize = MAX_OF_KIND * (MomentKind::Line as usize + 1);
+pub const MAX_MOMENTS: usize = MAX_OF_KIND * (MomentKind::Message as usize + 1);
 const INTERVAL_NS: u64 = 250 * MS;
 /// A pause of this length ends a row.
 const ROW_GAP_NS: u64 = 200 * MS;
@@ -39,6 +39,12 @@ pub enum MomentKind {
     Replace,
     /// It has printed a line, or published an event or a value.
     Line,
+    /// A service of a stack sends another a request that has a name.
+    Request,
+    /// The same in HTTP/1.
+    HttpRequest,
+    /// It sends anything else on a connection that it has opened to another.
+    Message,
 }
 
 impl MomentKind {
@@ -112,6 +118,35 @@ pub struct SeenMoment {
     pub rows: u32,
 }
 
+/// A moment at which one service of a stack sends to another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenRequest {
+    /// The moment.
+    pub moment: Moment,
+    /// The other services, each as the first of its replicas. A site does not tell those on one port apart.
+    pub servers: BTreeSet<usize>,
+    /// The services and the request's name, for reports.
+    pub label: String,
+}
+
+impl SeenRequest {
+    /// The first of its servers.
+    pub fn server(&self) -> Option<usize> {
+        self.servers.first().copied()
+    }
+
+    /// Whether a class can hit it, given which classes each node `allows`.
+    pub fn suits(&self, fault: TrialFault, allows: impl Fn(usize, TrialFault) -> bool) -> bool {
+        let at_server = match fault {
+            TrialFault::KillPeer => Some(TrialFault::KILL),
+            TrialFault::Stack(own) if own.hits_connection() => Some(fault),
+            _ => None,
+        };
+        allows(self.moment.node, fault)
+            && at_server.is_none_or(|fault| self.servers.iter().all(|node| allows(*node, fault)))
+    }
+}
+
 /// The number of intervals in which something has happened.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct IntervalCount {
@@ -131,6 +166,8 @@ pub(super) struct MomentRecorder {
     /// The first replica of each server.
     pub first_replicas: Vec<Option<usize>>,
     pub cause: Option<TrialFault>,
+    pub is_stack: bool,
+    pub requests: BTreeMap<Moment, SeenRequest>,
     /// The server with which each has last exchanged a message.
     pub last_peers: BTreeMap<usize, usize>,
     is_calm: bool,
@@ -147,23 +184,67 @@ impl MomentRecorder {
     pub fn on_call(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) {
         let peer = peer_of(cx.plan, event).filter(|peer| cx.plan.is_server(*peer));
         self.last_peers.extend(peer.map(|peer| (event.node, peer)));
-        if let Some(kind) = MomentKind::of(event, cx.plan, peer.is_some()) {
-            self.record(event.node, kind, event.call.site, cx);
+        match (MomentKind::of(event, cx.plan, peer.is_some()), peer) {
+            (Some(MomentKind::Send), Some(peer)) if self.is_stack => {
+                self.record_request(event, peer, cx);
+            }
+            (Some(kind), _) => _ = self.record(event.node, kind, event.call.site, cx),
+            (None, _) => {}
         }
     }
 
-    pub fn record(&mut self, node: usize, kind: MomentKind, id: u32, cx: &PolicyContext<'_, '_>) {
-        let is_in_start = !cx.executor.nodes().is_serving(node);
-        let Some(&Some(first_replica)) = self.first_replicas.get(node) else {
+    fn record_request(&mut self, event: &CallEvent, peer: usize, cx: &PolicyContext<'_, '_>) {
+        let kind = match &event.request {
+            _ if !event.call.is_on_client_socket() || peer == event.node => return,
+            Some(request) if request.is_http => MomentKind::HttpRequest,
+            Some(_) => MomentKind::Request,
+            None => MomentKind::Message,
+        };
+        let Some(moment) = self.record(event.node, kind, event.call.site, cx) else {
             return;
         };
+        let server = self.first_replicas[peer].unwrap_or(peer);
+        let request = self.requests.entry(moment).or_insert_with(|| SeenRequest {
+            moment,
+            servers: BTreeSet::new(),
+            label: String::new(),
+        });
+        if request.servers.insert(server) {
+            let name_of = |node: &usize| cx.plan.nodes[*node].name.as_str();
+            let servers = Vec::from_iter(request.servers.iter().map(name_of)).join(" or ");
+            let name = (event.request.as_ref()).map_or("other messages", |it| &it.name);
+            request.label = format!("{} → {servers}: {name}", name_of(&moment.node));
+        }
+    }
+
+    /// The requests that are likely to come again soon. One without a name must have come more often, because
+    /// its site may be one of many.
+    pub fn routine_requests(&self) -> impl Iterator<Item = &SeenRequest> {
+        let is_routine = |it: &&SeenRequest| {
+            let (_, [_, calm]) = &self.seen[&it.moment];
+            calm.count > 1 + u32::from(it.moment.kind == MomentKind::Message)
+        };
+        self.requests.values().filter(is_routine)
+    }
+
+    /// Returns the moment, unless it is none or there is no room for it.
+    pub fn record(
+        &mut self,
+        node: usize,
+        kind: MomentKind,
+        id: u32,
+        cx: &PolicyContext<'_, '_>,
+    ) -> Option<Moment> {
+        let is_in_start = !cx.executor.nodes().is_serving(node);
+        let first_replica = (*self.first_replicas.get(node)?)
+            .filter(|_| !self.is_stack || !stack::weights::interruptions(kind).is_empty())?;
         let moment = Moment {
             node: first_replica,
             kind,
             id,
         };
         if !self.seen.contains_key(&moment) && !self.counts.admit(kind) {
-            return;
+            return None;
         }
         let first = SeenMoment {
             moment,
@@ -187,6 +268,7 @@ impl MomentRecorder {
         if self.is_calm {
             calm.add(cx.now);
         }
+        Some(moment)
     }
 
     pub fn set_calm(&mut self, now: u64, is_calm: bool) {

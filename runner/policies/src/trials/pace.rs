@@ -1,7 +1,9 @@
 //! The faults that a trial holds: when each ends, and when the system is ready for the next step.
 
-use chaosrun_faults::log_uniform_over;
+use chaosrun_faults::{log_uniform_over, peer_of};
+use chaosrun_vmm::trace::{CallEvent, CallKind};
 
+use super::stack::StackRests;
 use super::strike::{Ending, HeldFault};
 use super::{MS, STREAM, TrialFault};
 use crate::PolicyContext;
@@ -38,6 +40,8 @@ pub(super) struct Pace {
     is_finishing: bool,
     /// The last failover that has been prolonged.
     lingered_ns: u64,
+    /// Takes the place of the writes in a stack.
+    pub rests: StackRests,
 }
 
 impl Pace {
@@ -50,8 +54,31 @@ impl Pace {
 
     pub fn add(&mut self, strike: HeldFault) {
         self.changed_ns = strike.began_ns;
+        self.rests.on_fault(&strike);
         self.held.retain(|it| it.fault != TrialFault::Wait);
         self.held.push(strike);
+    }
+
+    /// Times the end of the fault that waits for this call as its reply, and returns when that fault began.
+    pub fn on_call(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) -> Option<u64> {
+        self.held.iter_mut().find_map(|it| {
+            let Ending::Reply {
+                server,
+                port,
+                linger_ns,
+            } = it.ending
+            else {
+                return None;
+            };
+            let is_reply = (event.node, event.call.kind, event.call.port)
+                == (server, CallKind::Send, Some(port))
+                && !event.call.is_on_client_socket()
+                && peer_of(cx.plan, event).is_none_or(|peer| peer == it.node);
+            is_reply.then(|| {
+                (it.ending, it.until_ns) = (Ending::Time, cx.now + linger_ns);
+                it.began_ns
+            })
+        })
     }
 
     /// Notes a recurring fault at a call.
@@ -159,13 +186,19 @@ impl Pace {
                 are_back || now - it.until_ns >= patience_ns
             }
             Ending::Restart => nodes.is_serving(it.node) || now - it.until_ns >= patience_ns,
+            Ending::Stop(count) => {
+                nodes.stops(it.node) > count || now - it.until_ns >= it.patience_ns
+            }
+            Ending::Reply { .. } => now - it.until_ns >= it.patience_ns,
         };
         let mut due = Vec::from_iter(self.held.iter().map(is_due)).into_iter();
         let has_recovered = are_back && has_write && !writes.awaits_reads();
         let checks_outages = plan.workloads().any(|it| it.checks_availability);
-        if self.end(|_| due.next() == Some(true), cx)
-            || self.held.iter().any(|it| !it.is_background)
-        {
+        let is_busy = self.end(|_| due.next() == Some(true), cx)
+            || self.held.iter().any(|it| !it.is_background);
+        if cx.schedule.index.is_stack {
+            (self.rests).advance((!is_busy).then_some(waited_ns), are_back, cx)
+        } else if is_busy {
             Readiness::Reacting
         } else if !self.held.is_empty() {
             match has_write && !is_stalled

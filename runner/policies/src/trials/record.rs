@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{SeenMoment, TrialFault};
+use super::{SeenMoment, SeenRequest, TrialFault, TrialStep};
 
 /// A fault that a trial has injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InjectedStep {
     /// Its class.
     pub fault: TrialFault,
-    /// The index of its step, or `None` for a sequel.
+    /// The index of its step, or `None` for a sequel and for one that has missed.
     pub step: Option<usize>,
 }
 
@@ -29,6 +29,12 @@ pub struct SurgeEnd {
 pub struct TrialRecord {
     /// The moments that came.
     pub moments: Vec<SeenMoment>,
+    /// The requests among them.
+    pub requests: Vec<SeenRequest>,
+    /// The steps that the trial has [aimed](super::TrialAim::Request) itself, and that have struck.
+    pub aimed: Vec<TrialStep>,
+    /// The steps whose faults have waited for a reply that did not come.
+    pub missed: Vec<TrialStep>,
     /// The faults, in order.
     pub injected: Vec<InjectedStep>,
     /// The step of each recurring fault. Those are not among the others.

@@ -18,6 +18,12 @@ pub enum TrialAim {
     Call(u32, CallPhase),
     /// One that has just printed a line with this template.
     Line(u32),
+    /// Any service of a stack, at a request that the trial chooses among those that it has seen.
+    Request,
+    /// Any, at any time. The fault also hits this other node.
+    Peer(usize),
+    /// Any, at any time. The fault lasts this many seconds.
+    Lasting(u32),
 }
 
 /// A fault of a trial. Its turn comes when the system has reacted to the steps before it.
@@ -78,6 +84,9 @@ impl From<TrialStep> for [u32; 4] {
             TrialAim::Call(site, CallPhase::Before) => (3, site),
             TrialAim::Call(site, CallPhase::After) => (4, site),
             TrialAim::Call(site, CallPhase::Flush(_)) => (5, site),
+            TrialAim::Request => (6, 0),
+            TrialAim::Peer(node) => (7, node as u32),
+            TrialAim::Lasting(seconds) => (8, seconds),
         };
         let aim = 4 * aim + 2 * u32::from(step.is_alone) + u32::from(step.is_rare);
         let aim = aim | u32::from(step.max_skip) << 8;
@@ -99,6 +108,9 @@ impl TryFrom<[u32; 4]> for TrialStep {
                 0 => TrialAim::Leader,
                 1 => TrialAim::Follower,
                 2 => TrialAim::Line(id),
+                6 => TrialAim::Request,
+                7 => TrialAim::Peer(id as usize),
+                8 => TrialAim::Lasting(id),
                 phase => TrialAim::Call(id, *PHASES.get(phase - 3).ok_or("an unknown aim")?),
             },
         })

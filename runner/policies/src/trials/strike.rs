@@ -11,7 +11,7 @@ use chaosrun_language::scenario::vocab::{
     ClockKind, DiskKind, Family, FaultKind, NetworkKind, NodeKind, ProcessKind,
 };
 
-use super::{MS, STREAM, TrialFault};
+use super::{MS, STREAM, TrialFault, stack};
 use crate::PolicyContext;
 use crate::released::SEQUENCE;
 use crate::schedule::hold;
@@ -44,6 +44,14 @@ pub(super) enum Ending {
     Writes(u64),
     /// The node's programs are back.
     Restart,
+    /// They have been stopped more often than this.
+    Stop(u64),
+    /// This server has replied on this port, which ends the fault after this time.
+    Reply {
+        server: usize,
+        port: u16,
+        linger_ns: u64,
+    },
 }
 
 /// A fault that has started, and what else has started with it.
@@ -99,10 +107,7 @@ pub(super) fn strike(
     if !can_hit(kind, node, cx) {
         return None;
     }
-    // TCP needs as long again to resume, which must not use up the quiet period.
-    let left_ns = cx.executor.quiet_from_ns().saturating_sub(cx.now) / 2;
-    let open_ns = OPEN_ENDED_NS.min(left_ns) * u64::from(generator.is_open_ended);
-    let longest_ns = generator.duration.max_ns.max(open_ns);
+    let longest_ns = longest_ns(generator, cx);
     let least_ns = if generator.is_open_ended {
         MS
     } else {
@@ -154,8 +159,16 @@ pub(super) fn strike(
     })
 }
 
+/// The longest time that a fault of this block may last from now on.
+pub(super) fn longest_ns(generator: &FaultGenerator, cx: &PolicyContext<'_, '_>) -> u64 {
+    // TCP needs as long again to resume, which must not use up the quiet period.
+    let left_ns = cx.executor.quiet_from_ns().saturating_sub(cx.now) / 2;
+    let open_ns = OPEN_ENDED_NS.min(left_ns) * u64::from(generator.is_open_ended);
+    generator.duration.max_ns.max(open_ns)
+}
+
 /// Whether a node is in a state for a kind of fault. Otherwise the fault would choose another node.
-fn can_hit(kind: FaultKind, node: usize, cx: &PolicyContext<'_, '_>) -> bool {
+pub(super) fn can_hit(kind: FaultKind, node: usize, cx: &PolicyContext<'_, '_>) -> bool {
     let nodes = cx.executor.nodes();
     cx.is_possible(kind)
         && match kind {
@@ -174,6 +187,10 @@ fn draw_length(
     kind: FaultKind,
     cx: &mut PolicyContext<'_, '_>,
 ) -> (u64, Ending, bool) {
+    if cx.schedule.index.is_stack {
+        let (length_ns, ending) = stack::draw_length(fault, cx.stream(STREAM));
+        return (length_ns, ending, false);
+    }
     let writes = cx.executor.acknowledgements.count();
     let stream = cx.stream(STREAM);
     let (is_brief, is_background) = (stream.below(BRIEF_ODDS) == 0, stream.below(BRIEF_ODDS) == 0);

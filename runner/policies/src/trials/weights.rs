@@ -9,7 +9,7 @@ use super::{MS, MomentKind, TrialFault as F};
 /// The weight of a fault by itself, at a role.
 pub const fn single(fault: F) -> u64 {
     match fault {
-        F::Wait | F::EndOfCrashes | F::Heal => 0,
+        F::Wait | F::EndOfCrashes | F::Heal | F::Stack(_) => 0,
         F::LateMessage | F::IsolatePeer | F::KillPeer | F::PausePeer => 0,
         F::Isolate | F::Split | F::Action(_) | F::Upgrade | F::NODE_KILL => 24,
         // The volleys during a wait already send as many writes as the smallest overload.
@@ -92,6 +92,7 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::KillPeer, After, 2),
             (F::Heal, After, 1),
         ],
+        MomentKind::Request | MomentKind::HttpRequest | MomentKind::Message => &[],
     }
 }
 

@@ -237,8 +237,10 @@ impl BranchResult {
             "the result has an empty range of draws",
         )?;
         require(
-            (self.trial.iter())
-                .all(|it| it.moments.len() <= MAX_MOMENTS && it.injected.len() <= MAX_STRIKES),
+            (self.trial.iter()).all(|it| {
+                it.moments.len().max(it.requests.len()) <= MAX_MOMENTS
+                    && it.injected.len().max(it.aimed.len() + it.missed.len()) <= MAX_STRIKES
+            }),
             "the result has too many moments or faults",
         )?;
         self.sites

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
 
+use chaosrun_policies::trials::TrialPolicy;
 use serde::{Deserialize, Serialize};
 
 use super::failure::ObservedFailure;
@@ -47,10 +48,10 @@ pub(super) struct RestSnapshots<'a> {
 impl<'a> RestSnapshots<'a> {
     /// Takes a snapshot if the stack has just recovered.
     pub fn follow(&mut self, simulation: &mut Simulation<'a>) -> Result<(), RunError> {
-        let rests = simulation
-            .controller
-            .survey()
-            .map_or(0, |survey| survey.stack_rests());
+        let controller = &mut simulation.controller;
+        let rests = (controller.injector().trial().map(TrialPolicy::stack_rests))
+            .or_else(|| Some(controller.survey()?.stack_rests()))
+            .unwrap_or(0);
         if std::mem::replace(&mut self.rests, rests) != rests && self.all.len() < MAX_SNAPSHOTS {
             self.all
                 .push((simulation.controller.since_ready(), simulation.snapshot()?));

@@ -6,6 +6,8 @@
 use std::ops::Range;
 
 use chaosrun_faults::FaultCall;
+use chaosrun_language::scenario::scalar::duration;
+use chaosrun_outcome::outcome::event::InjectedFault;
 use chaosrun_policies::released::ENVIRONMENT;
 
 use super::{CandidateTester, Minimized, Minimizer, Reproducer, ScheduledFault};
@@ -54,7 +56,9 @@ pub fn single_fault_candidates(
     quiet_ns: u64,
 ) -> Vec<Reproducer> {
     let suspects = faults_in(from, &span_ns);
-    let attempts = ATTEMPTS
+    // Faults that a trial has begun together are mostly needed together.
+    let is_pair = matches!(&suspects[..], [first, second] if first.at_ns == second.at_ns);
+    let attempts = ATTEMPTS[..if is_pair { 1 } else { ATTEMPTS.len() }]
         .iter()
         .flat_map(|attempt| suspects.iter().map(move |it| (it.clone(), attempt)));
     let candidates = attempts
@@ -93,7 +97,10 @@ pub fn minimize_frugally<E>(
     if let Some(span_ns) = suspected {
         let end = groups.partition_point(|group| group[0].at_ns < span_ns.end);
         let start = groups.partition_point(|group| group[0].at_ns < span_ns.start);
-        let last = (start.saturating_sub(2)..=start.min(end.saturating_sub(2))).rev();
+        // Its faults have been tried alone.
+        let has_several = groups[start..end].concat().len() > 1;
+        let first = start.saturating_sub(usize::from(!has_several));
+        let last = (start.saturating_sub(2)..=first).rev();
         let shortened = last.map(|first| moved(groups[first..end].concat(), LEAD_NS));
         for kept in shortened.chain([groups[..end].concat()]) {
             best = attempt(&kept)?;
@@ -138,19 +145,23 @@ pub fn minimize_frugally<E>(
     }))
 }
 
+/// How long a fault may last, or keep a program from running.
+fn length_ns(fault: &InjectedFault) -> u64 {
+    let detail = |name| duration(fault.details.named.get(name)?.as_str()?).ok();
+    let lengths = [
+        fault.max_duration_ns,
+        detail("restart-after"),
+        detail("grace"),
+    ];
+    lengths.into_iter().flatten().max().unwrap_or(0)
+}
+
 /// `base` with only these faults, and with its quiet period soon after the last.
 fn only(base: &Reproducer, faults: &[ScheduledFault], quiet_ns: u64) -> Reproducer {
-    let last = faults
-        .chunk_by(|a, b| a.at_ns == b.at_ns)
-        .next_back()
-        .unwrap_or_default();
-    let end_ns = last
+    let ends = faults
         .iter()
-        .map(|it| {
-            it.at_ns
-                .saturating_add(it.fault.max_duration_ns.unwrap_or(0))
-        })
-        .max();
+        .map(|it| it.at_ns.saturating_add(length_ns(&it.fault)));
+    let end_ns = ends.max();
     let duration_ns = end_ns
         .unwrap_or(0)
         .saturating_add(MARGIN_NS + quiet_ns)

@@ -12,6 +12,7 @@ use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
 use chaosrun_policies::released::{allows_dense_faults, least_downtime_ns, restarts_at_once};
+use chaosrun_policies::trials::stack::has_stack_trials;
 use chaosrun_protocol::{HIGHEST, LOWEST};
 use chaosrun_simulator::run::SiteVisit;
 use chaosrun_simulator::run::observed::ObservedState;
@@ -23,7 +24,7 @@ use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
-use super::stages::{ForkStage, StageId, StartStage};
+use super::stages::{ForkStage, MAX_EXTENSION_NS, StageId, StartStage};
 use super::trials::TrialTable;
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategySummary};
@@ -133,7 +134,7 @@ fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
         SearchTechnique::Dense => plan.allows(&vocab::FORK_DENSE) && allows_dense_faults(plan),
         SearchTechnique::Trials => {
             plan.allows(&vocab::FORK_TRIAL)
-                && plan.workloads().next().is_some()
+                && (plan.workloads().next().is_some() || has_stack_trials(plan))
                 && ShortTimelines::for_plan(plan).is_some()
                 && !TrialTable::new(plan).is_empty()
         }
@@ -205,6 +206,12 @@ fn weight_of(
         _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
         SearchTechnique::Trials if is_trials_main_stage(plan, explore) => 1_536,
         SearchTechnique::Trials => 24 * u64::from(is_selected),
+        // A stack gets only a dozen timelines.
+        SearchTechnique::Dense | SearchTechnique::Environment
+            if is_stack && is_trials_main_stage(plan, explore) =>
+        {
+            0
+        }
         SearchTechnique::Dense if is_dense_main_stage(plan, explore) => 96,
         SearchTechnique::Lag | SearchTechnique::Transitions => 0,
         SearchTechnique::Dense => 24 * u64::from(is_selected || is_dense_default(plan, explore)),
@@ -363,6 +370,11 @@ impl Portfolio {
             && self.uses(SearchTechnique::Dense)
             && !self.uses(SearchTechnique::Trials)
             && (self.has_workloads || !self.uses(SearchTechnique::CallSites))
+    }
+
+    /// The most time that a timeline adds to the scenario's faults.
+    pub(super) fn max_extension_ns(&self) -> u64 {
+        self.trials.stack_extension_ns().unwrap_or(MAX_EXTENSION_NS)
     }
 
     pub(super) fn uses(&self, technique: SearchTechnique) -> bool {

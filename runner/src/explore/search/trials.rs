@@ -4,6 +4,7 @@ mod choice;
 mod costs;
 mod list;
 mod prefixes;
+mod stack;
 #[cfg(test)]
 mod tests;
 
@@ -11,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use chaosrun_language::plan::Plan;
+use chaosrun_policies::trials::stack::weights as stack_weights;
 use chaosrun_policies::trials::{
-    Moment, MomentCounts, MomentKind, SeenMoment, TrialAim, TrialFault, TrialRecord, TrialStep,
-    replicas_of, weights,
+    Moment, MomentCounts, MomentKind, SeenMoment, StackFault, TrialAim, TrialFault, TrialRecord,
+    TrialStep, replicas_of, weights,
 };
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::trace::CallPhase;
@@ -23,6 +25,7 @@ use crate::explore::islands::mix;
 use costs::FaultCosts;
 pub(super) use list::TrialList;
 use prefixes::SurgePrefixes;
+use stack::StackTable;
 
 /// Servers that run the same programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +81,7 @@ pub(super) struct TrialTable {
     finished: TrialCount,
     /// The number of this island, and how many there are.
     island: Option<(u64, u64)>,
+    stack: Option<StackTable>,
 }
 
 fn moment_key(moment: Moment) -> u64 {
@@ -103,11 +107,10 @@ impl TrialTable {
         let mut table = Self {
             groups: groups.filter(has_faults).collect(),
             actions: plan.faults.actions.keys().cloned().collect(),
+            stack: StackTable::for_plan(plan),
             ..Self::default()
         };
-        for (step, _) in Vec::from_iter(table.singles()) {
-            table.list.add(step, None);
-        }
+        table.list_singles();
         table
     }
 
@@ -116,12 +119,22 @@ impl TrialTable {
         let mut table = Self {
             groups: self.groups.clone(),
             island: Some((island, count)),
+            stack: self.stack.clone(),
             ..Self::default()
         };
-        for (step, _) in self.singles() {
-            table.list.add(step, None);
-        }
+        table.list_singles();
         table
+    }
+
+    fn list_singles(&mut self) {
+        let singles = self.singles().map(|(step, _)| step);
+        for step in Vec::from_iter(singles.chain(self.long_steps())) {
+            self.list.add(step, None, None);
+        }
+    }
+
+    pub const fn is_for_stack(&self) -> bool {
+        self.stack.is_some()
     }
 
     pub const fn is_empty(&self) -> bool {
@@ -130,41 +143,63 @@ impl TrialTable {
 
     /// The single faults, with their weights.
     fn singles(&self) -> impl Iterator<Item = (TrialStep, u64)> {
-        self.groups.iter().enumerate().flat_map(|(index, group)| {
-            let faults = group.faults.iter().filter(|it| weights::single(**it) > 0);
-            faults.flat_map(move |&fault| {
-                let roles = match fault {
-                    TrialFault::Blackout | TrialFault::Overload(_) => usize::from(index == 0),
-                    TrialFault::Lag(_) if group.nodes.len() == 1 => 0,
-                    _ => group.nodes.len(),
-                };
-                let aims = [TrialAim::Leader, TrialAim::Follower].into_iter();
-                aims.take(roles).map(move |aim| {
-                    (
-                        TrialStep::new(fault, group.nodes[0], aim),
-                        weights::single(fault),
-                    )
+        let weight_of = match self.stack {
+            Some(_) => stack_weights::single,
+            None => weights::single,
+        };
+        let splits = TrialFault::Stack(StackFault::SplitMessages);
+        let splitting = self
+            .groups
+            .iter()
+            .position(|it| it.faults.contains(&splits));
+        self.groups
+            .iter()
+            .enumerate()
+            .flat_map(move |(index, group)| {
+                let faults = group.faults.iter().filter(move |it| weight_of(**it) > 0);
+                faults.flat_map(move |&fault| {
+                    let roles = match fault {
+                        TrialFault::Blackout | TrialFault::Overload(_) => usize::from(index == 0),
+                        _ if fault == splits => usize::from(Some(index) == splitting),
+                        TrialFault::Lag(_) if group.nodes.len() == 1 => 0,
+                        _ => group.nodes.len(),
+                    };
+                    let aims = [TrialAim::Leader, TrialAim::Follower].into_iter();
+                    aims.take(roles).map(move |aim| {
+                        (TrialStep::new(fault, group.nodes[0], aim), weight_of(fault))
+                    })
                 })
             })
-        })
+    }
+
+    /// Whether a class can hit the group whose first node this is.
+    fn allows(&self, node: usize, fault: TrialFault) -> bool {
+        (self.groups.iter()).any(|it| it.nodes[0] == node && it.faults.contains(&fault))
     }
 
     /// The steps that can interrupt a moment, with their weights.
     fn interruptions(&self, known: &KnownMoment) -> impl Iterator<Item = (TrialStep, u64)> {
         let Moment { node, kind, id } = known.moment;
         let group = self.groups.iter().find(|it| it.nodes[0] == node);
+        let request =
+            (self.stack.as_ref()).and_then(|it| it.requests.get(&moment_key(known.moment)));
         let suits = move |fault: TrialFault| {
             let suits_start = matches!(
                 fault,
                 TrialFault::KILL | TrialFault::POWER_LOSS | TrialFault::ERROR
             );
             group.is_some_and(|it| it.faults.contains(&fault))
+                && request.is_none_or(|it| it.suits(fault, |node, fault| self.allows(node, fault)))
                 && (suits_start || !known.is_in_start)
         };
         let own = group.into_iter().flat_map(|it| &it.faults).copied();
         let actions =
             own.filter(move |it| matches!(it, TrialFault::Action(_)) && kind == MomentKind::Line);
-        let all = weights::interruptions(kind).iter().copied();
+        let all = match self.stack {
+            Some(_) => stack_weights::interruptions(kind),
+            None => weights::interruptions(kind),
+        };
+        let all = all.iter().copied();
         all.chain(actions.map(|it| (it, CallPhase::After, weights::ACTION_AT_LINE)))
             .filter(move |(fault, ..)| suits(*fault))
             .map(move |(fault, phase, weight)| {
@@ -190,14 +225,28 @@ impl TrialTable {
                 .add(injected.fault, span[1].saturating_sub(span[0]));
         }
         let known = self.moments.len();
-        record.moments.iter().for_each(|it| self.add_moment(*it));
+        if let Some(stack) = &mut self.stack {
+            stack.finish(steps, record, marks);
+        }
+        let mut moments = record.moments.clone();
+        if self.is_for_stack() {
+            moments.sort_by_key(|it| std::cmp::Reverse(it.intervals));
+        }
+        moments.into_iter().for_each(|it| self.add_moment(it));
+        record.aimed.iter().for_each(|it| self.list.count_try(*it));
         self.finished.add(record.calm_intervals);
+        if self.is_for_stack() {
+            self.list_singles();
+        }
         (self.moments.len() - known) as u64
     }
 
     fn add_moment(&mut self, seen: SeenMoment) {
         let key = moment_key(seen.moment);
-        if !self.moments.contains_key(&key) && self.counts.admit(seen.moment.kind) {
+        if !self.moments.contains_key(&key)
+            && !self.is_crowded_out(seen.moment)
+            && self.counts.admit(seen.moment.kind)
+        {
             let known = KnownMoment {
                 moment: seen.moment,
                 cause: seen.cause,
@@ -210,7 +259,8 @@ impl TrialTable {
                 rows: 0,
             };
             for (step, _) in Vec::from_iter(self.interruptions(&known)) {
-                self.list.add(step, seen.cause);
+                let request = self.stack.as_ref().and_then(|it| it.requests.get(&key));
+                (self.list).add(step, seen.cause, request.map(|it| it.label.clone()));
             }
             self.moments.insert(key, known);
         }

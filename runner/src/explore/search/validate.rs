@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use chaosrun_simulator::run::MAX_OVERTIME_NS;
 use chaosrun_simulator::validation::{require, require_plausible};
 
-use super::stages::MAX_EXTENSION_NS;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search};
 use crate::explore::strategy::StrategySummary;
 use crate::explore::tree::ROOT;
@@ -24,7 +23,7 @@ impl Search {
         self.tree.validate(
             settings
                 .end_ns
-                .saturating_add(MAX_EXTENSION_NS + MAX_OVERTIME_NS),
+                .saturating_add(self.portfolio.max_extension_ns() + MAX_OVERTIME_NS),
         )?;
         let mut nodes = self
             .in_use()
@@ -35,7 +34,8 @@ impl Search {
             "the search refers to an unknown snapshot",
         )?;
         for branch in self.planned.iter().chain(self.recent.branches()) {
-            let extension_ns = u64::from(branch.tape.hints.dense) * MAX_EXTENSION_NS;
+            let extension_ns =
+                u64::from(branch.tape.hints.dense) * self.portfolio.max_extension_ns();
             let times =
                 self.tree.get(branch.from).at_ns..=settings.end_ns.saturating_add(extension_ns);
             require(

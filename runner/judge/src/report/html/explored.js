@@ -94,9 +94,11 @@ function explorationOf(explored) {
 }
 
 /** The reactions against the classes of faults that interrupt them, and the single faults. */
-function trialsOf({ singles, reactions }) {
+function trialsOf({ singles, reactions, requests = {} }) {
   const part = ({ tried, all }) => `${count(tried)} of ${count(all)}`;
-  const classes = [...new Set(reactions.flatMap((row) => Object.keys(row.interruptions)))].sort();
+  const byRequest = Object.entries(requests).map(([fault, interruptions]) => ({ fault, interruptions }));
+  const rows = byRequest.length ? byRequest : reactions;
+  const classes = [...new Set(rows.flatMap((row) => Object.keys(row.interruptions)))].sort();
   const column = (name) => ({
     title: name,
     kind: 'number',
@@ -104,13 +106,14 @@ function trialsOf({ singles, reactions }) {
     value: (row) => row.interruptions[name]?.tried ?? -1,
     cell: (row) => (row.interruptions[name] ? part(row.interruptions[name]) : ''),
   });
-  const columns = [{ title: 'Reaction to', kind: 'name', value: (row) => row.fault }, ...classes.map(column)];
+  const title = byRequest.length ? 'Request' : 'Reaction to';
+  const columns = [{ title, kind: 'name', value: (row) => row.fault }, ...classes.map(column)];
   const single = ([name, tried]) => h('span', { className: 'chip' }, `${name} `, h('b', {}, part(tried)));
   return h('div', { id: 'trials' },
     h('h3', {}, 'Single faults, by the roles at which they were tried'),
     h('p', { className: 'chips' }, Object.entries(singles).map(single)),
     h('h3', {}, 'Interruptions, by the moments at which they were tried'),
-    table({ label: 'Interruptions', rows: reactions, columns, filtered: true }).element);
+    table({ label: 'Interruptions', rows, columns, filtered: true }).element);
 }
 
 /** Whether a search still finds new code, and how many of its call sites it has tried. */

@@ -31,6 +31,11 @@ pub(super) fn append(
         account.merge(&first.exercised);
         headings.push(format!("whole search: {}", of_search(search)));
         headings.extend(search.trials.iter().map(|it| format!("  tried {it}")));
+        if first.totals.failed == 0 {
+            let requests = search.trials.iter().flat_map(|it| it.request_lines());
+            let indent = INDENT.len() + 4;
+            headings.extend(requests.map(|line| format!("    {}", style.fit(&line, indent))));
+        }
     } else {
         runs.iter()
             .for_each(|(report, _)| account.merge(&report.exercised));

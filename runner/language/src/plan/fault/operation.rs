@@ -114,6 +114,18 @@ pub enum OperationAction {
     ConnectionHold { connection: ConnectionFilter },
     /// Resets a connection.
     ConnectionReset { connection: ConnectionFilter },
+    /// Delivers each message in two parts.
+    ConnectionSplit {
+        connection: ConnectionFilter,
+        at: Option<u16>,
+    },
+    /// Answers HTTP requests with an error.
+    HttpError {
+        connection: ConnectionFilter,
+        status: u16,
+        handled: bool,
+        times: u64,
+    },
     /// Inverts bytes of a file.
     FileCorrupt {
         target: FaultTarget,
@@ -162,6 +174,16 @@ impl OperationAction {
             OperationFaultKind::ConnectionReset => Self::ConnectionReset {
                 connection: connection()?,
             },
+            OperationFaultKind::ConnectionSplit => Self::ConnectionSplit {
+                connection: connection()?,
+                at: block.unsigned("at").map(|at| at as u16),
+            },
+            OperationFaultKind::HttpError => Self::HttpError {
+                connection: connection()?,
+                status: block.unsigned("status")? as u16,
+                handled: block.bool("handled"),
+                times: block.unsigned("times")?,
+            },
             OperationFaultKind::FileCorrupt => Self::FileCorrupt {
                 target,
                 path: lower.glob(block, "path", &["/"])?,
@@ -186,6 +208,8 @@ impl OperationAction {
             Self::ConnectionStall { .. } => OperationFaultKind::ConnectionStall,
             Self::ConnectionHold { .. } => OperationFaultKind::ConnectionHold,
             Self::ConnectionReset { .. } => OperationFaultKind::ConnectionReset,
+            Self::ConnectionSplit { .. } => OperationFaultKind::ConnectionSplit,
+            Self::HttpError { .. } => OperationFaultKind::HttpError,
             Self::FileCorrupt { .. } => OperationFaultKind::FileCorrupt,
             Self::FileTruncate { .. } => OperationFaultKind::FileTruncate,
         }
@@ -202,6 +226,8 @@ impl OperationAction {
             Self::ConnectionDelay { connection, .. }
             | Self::ConnectionStall { connection }
             | Self::ConnectionHold { connection }
+            | Self::ConnectionSplit { connection, .. }
+            | Self::HttpError { connection, .. }
             | Self::ConnectionReset { connection } => &connection.target,
         }
     }

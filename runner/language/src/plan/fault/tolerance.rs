@@ -39,3 +39,16 @@ pub struct Upgrade {
     /// Whether a node may return to the old guest.
     pub rolls_back: bool,
 }
+
+/// What the search of a stack may do to the services that random faults hit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentFaults {
+    /// How long it may keep one down or paused.
+    pub downtime_ns: u64,
+    /// Whether it may answer their HTTP requests with errors.
+    pub http_errors: bool,
+    /// The largest step of a date.
+    pub clock_step_ns: u64,
+    /// Whether it may restart one while another is down, even if the budget allows only one.
+    pub any_start_order: bool,
+}

@@ -102,6 +102,7 @@ impl Lowerer<'_> {
             live_sets: std::mem::take(&mut self.live.sets),
             moves_addresses: self.moves_addresses,
             tolerated: self.tolerated_faults(body),
+            deployment: self.deployment_faults(body, block),
             canary: None,
         }
     }

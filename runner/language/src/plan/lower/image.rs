@@ -103,6 +103,7 @@ impl Lowerer<'_> {
             groups: texts(block, "groups"),
             init: block.bool("init"),
             stop_signal: self.stop_signal(block),
+            stop_grace_ns: block.amount("stop-grace"),
             post_start: post_start_commands(block),
             facts: image.facts,
             limits: self.resource_limits(block),

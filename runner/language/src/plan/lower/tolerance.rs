@@ -4,7 +4,8 @@ use super::Lowerer;
 use super::fault::{FaultWindow, UniqueNames};
 use crate::plan::ModelRule;
 use crate::plan::fault::{
-    FaultBudget, FaultGenerator, FaultSizes, FaultTarget, NodePick, ToleratedFaults, Upgrade,
+    DeploymentFaults, FaultBudget, FaultGenerator, FaultSizes, FaultTarget, NodePick,
+    ToleratedFaults, Upgrade,
 };
 use crate::plan::model::EventRate;
 use crate::plan::redundancy::OUTAGE_MARGIN_NS;
@@ -23,6 +24,14 @@ const DURATION_NS: (u64, u64) = (SECOND_NS / 10, 3 * SECOND_NS);
 const EXTENSION_NS: u64 = 40 * SECOND_NS;
 /// A clock that is slower than this would almost stand still.
 const MAX_DRIFT_PPB: u64 = 900_000_000;
+const MAX_DOWNTIME_NS: u64 = 3_600 * SECOND_NS;
+/// The downtime outlasts limits of five minutes. NTP steps a clock that is off by 128 ms or more.
+const DEPLOYMENT: DeploymentFaults = DeploymentFaults {
+    downtime_ns: 360 * SECOND_NS,
+    http_errors: true,
+    clock_step_ns: SECOND_NS / 2,
+    any_start_order: true,
+};
 
 /// The faults that every distributed system meets.
 const STANDARD_KINDS: [FaultKind; 15] = [
@@ -87,6 +96,40 @@ impl Lowerer<'_> {
             failing_disks: has_disks(block, "failing"),
             damaged_disks: has_disks(block, "damaged"),
         })
+    }
+
+    /// The promises that only the search of a stack uses.
+    pub(super) fn deployment_faults(
+        &mut self,
+        body: &ScenarioBlock,
+        faults: &ScenarioBlock,
+    ) -> DeploymentFaults {
+        let mut promises = match faults.bool("deployment") {
+            true => DEPLOYMENT,
+            false => DeploymentFaults::default(),
+        };
+        let Some(block) = body.block("tolerates") else {
+            return promises;
+        };
+        promises.downtime_ns = block.amount("downtime").unwrap_or(promises.downtime_ns);
+        if promises.downtime_ns > MAX_DOWNTIME_NS {
+            let diag = Diag::error(codes::OUT_OF_RANGE, "`downtime` must be at most an hour")
+                .label(block.span_of("downtime"), "out of range");
+            self.push(diag.help("write a longer outage as a fault with `restart-after`"));
+        }
+        if block.has("http-errors") {
+            promises.http_errors = block.bool("http-errors");
+        }
+        // With a promise of its own, a skew is one of the standard faults.
+        promises.clock_step_ns = match block.amount("clock-skew") {
+            Some(skew_ns) if promises.clock_step_ns > 0 && !block.bool("standard-faults") => {
+                skew_ns
+            }
+            None if !block.has("clock-drift") => promises.clock_step_ns,
+            _ => 0,
+        };
+        promises.any_start_order &= !block.has("down");
+        promises
     }
 
     /// Fills in the limits that the scenario's own `budget` leaves open.
@@ -196,13 +239,15 @@ impl Lowerer<'_> {
         (!spares.is_empty()).then(|| self.intern_set("spare nodes".to_owned(), || spares))
     }
 
-    /// The set of the nodes that are neither clients nor run tests.
+    /// The set of the nodes that are neither clients nor jobs, and run no tests.
     fn servers(&mut self, span: Span) -> Option<String> {
         let all = self.without_workload_node("all".to_owned(), span)?;
         let all = self.without_test_nodes(all);
         let mut members = self.members(&all).to_vec();
         let count = members.len();
-        members.retain(|node| !self.nodes[*node].roles.iter().any(|role| role == "client"));
+        let spares_jobs = self.has(ModelRule::OpenPolicies);
+        let is_spared = |role: &String| role == "client" || spares_jobs && role == "job";
+        members.retain(|node| !self.nodes[*node].roles.iter().any(is_spared));
         Some(match members.is_empty() || members.len() == count {
             true => all,
             false => self.intern_set(format!("{all} but clients"), || members),

@@ -144,6 +144,12 @@ pub(crate) const IMAGE_KEYS: &[KeyDef] = &[
         .default("false"),
     key("stop-signal", ValueType::Text, "The signal that replaces the image's `StopSignal`.").since(2),
     key(
+        "stop-grace",
+        ValueType::Duration,
+        "The time that a Compose service gets to exit after that signal, unless a fault has a `grace` of its \
+         own. The default is 10 s, and at most 30 s count.",
+    ).since(5),
+    key(
         "image-volumes",
         ValueType::Size,
         "Adds a disk of this size for each `VOLUME` of the image at which nothing is mounted. The disks \

@@ -458,6 +458,13 @@ pub static FAULTS: SectionDef = SectionDef {
         ).since(2)
         .default("false"),
         key(
+            "deployment",
+            ValueType::Bool,
+            "Whether the search of a stack with a check has [the faults of a deployment](COMPOSE.md#faults), \
+             as far as `tolerates` does not limit them.",
+        ).since(5)
+        .default("false"),
+        key(
             "dense",
             ValueType::Bool,
             "Whether each seed is a [dense timeline](design/search.md#dense-timelines), with load in \

@@ -50,6 +50,20 @@ pub(crate) static TOLERATES: SectionDef = SectionDef {
              it, throughput must also return after the faults. It needs a `workload`.",
         ),
         key(
+            "downtime",
+            ValueType::Duration,
+            "How long the search of a [stack](COMPOSE.md#faults) may keep one service down or paused, up to \
+             an hour. With `deployment` in `faults`, the default is six minutes.",
+        )
+        .since(5),
+        key(
+            "http-errors",
+            ValueType::Bool,
+            "Whether that search may answer the HTTP requests between services with errors. With \
+             `deployment`, it may by default.",
+        )
+        .since(5),
+        key(
             "standard-faults",
             ValueType::Bool,
             "Whether these faults are injected. Otherwise the block only adds its checks, which is what \

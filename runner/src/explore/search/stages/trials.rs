@@ -7,7 +7,7 @@ use chaosrun_policies::trials::weights::{TURNS, VARIED_ODDS};
 use chaosrun_simulator::executor::BranchResult;
 use chaosrun_vmm::tape::Stream;
 
-use super::{MAX_EXTENSION_NS, SearchStage, StagePlan};
+use super::{SearchStage, StagePlan};
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::ROOT;
@@ -27,14 +27,17 @@ impl SearchStage for TrialStage {
         (branch.from, branch.tape) = (from, Strategy::Fresh.mutate(&start.tape, draws));
         let hints = &mut branch.tape.hints;
         hints.trial = search.choose_trial(prefix.is_some(), draws);
-        (hints.dense, hints.bursts) = (true, true);
+        (hints.dense, hints.bursts) = (true, portfolio.has_workloads);
         if prefix.is_none() {
             hints.vary =
                 portfolio.uses(SearchTechnique::Environment) && draws.below(VARIED_ODDS) == 0;
         }
-        let quiet_ns = search.settings.quiet_ns.saturating_add(MAX_EXTENSION_NS);
+        let quiet_ns = search
+            .settings
+            .quiet_ns
+            .saturating_add(portfolio.max_extension_ns());
         hints.quiet_after_ns = Some(quiet_ns.saturating_sub(start.at_ns));
-        branch.until_ns = branch.until_ns.saturating_add(MAX_EXTENSION_NS);
+        branch.until_ns = branch.until_ns.saturating_add(portfolio.max_extension_ns());
         StagePlan {
             replayed,
             ..branch.into()
@@ -49,6 +52,9 @@ impl SearchStage for TrialStage {
 impl Search {
     fn choose_trial(&self, follows_surge: bool, draws: &mut Stream) -> Vec<[u32; 4]> {
         let pending = self.planned.iter().flat_map(|it| &it.tape.hints.trial);
+        if let Some(steps) = (self.portfolio.trials).choose_for_stack(pending.clone(), draws) {
+            return steps;
+        }
         // The first ones are short, because the search knows few moments yet.
         let turns = log_uniform_over(draws, TURNS.0, TURNS.1)
             .min(self.branches.saturating_mul(2).saturating_add(2 * TURNS.0));
@@ -68,10 +74,11 @@ impl Search {
         self.portfolio.trials.list.totals()
     }
 
-    /// Whether each entry of the list has been tried. Without interruptions, nothing could be observed.
+    /// Whether each entry of the list has been tried. Without interruptions, nothing could be observed. The
+    /// list of a stack is so short that its entries are worth further tries.
     pub fn has_finished_trials(&self) -> bool {
         let mut totals = self.trial_totals().into_iter();
-        totals.all(|it| it.all > 0 && it.tried == it.all)
+        !self.portfolio.trials.is_for_stack() && totals.all(|it| it.all > 0 && it.tried == it.all)
     }
 
     /// Admits the result of a trial, and returns the number of its new moments. Further trials may start

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::explore::islands::mix;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TrialEntry {
     fault: TrialFault,
     is_single: bool,
     /// The fault whose reaction it interrupts, or `None` in the steady state.
     reaction: Option<TrialFault>,
+    /// The request between services that it interrupts.
+    request: Option<String>,
     /// How often a finished trial has injected it.
     tries: u32,
 }
@@ -27,6 +29,10 @@ pub(super) fn key_of(step: TrialStep) -> u64 {
         is_rare: false,
         is_alone: false,
         max_skip: 0,
+        aim: match step.aim {
+            TrialAim::Lasting(_) => TrialAim::Leader,
+            aim => aim,
+        },
         ..step
     }
     .into();
@@ -38,11 +44,17 @@ impl TrialList {
         self.0.is_empty()
     }
 
-    pub(super) fn add(&mut self, step: TrialStep, reaction: Option<TrialFault>) {
+    pub(super) fn add(
+        &mut self,
+        step: TrialStep,
+        reaction: Option<TrialFault>,
+        request: Option<String>,
+    ) {
         self.0.entry(key_of(step)).or_insert(TrialEntry {
             fault: step.fault,
-            is_single: matches!(step.aim, TrialAim::Leader | TrialAim::Follower),
+            is_single: !matches!(step.aim, TrialAim::Call(..) | TrialAim::Line(_)),
             reaction,
+            request,
             tries: 0,
         });
     }
@@ -61,13 +73,14 @@ impl TrialList {
         let is_tried = |entry: &TrialEntry| entry.tries > 0;
         let changed = (self.0.iter())
             .filter(|(key, it)| earlier.0.get(key).map(is_tried) != Some(is_tried(it)));
-        Self(changed.map(|(key, entry)| (*key, *entry)).collect())
+        Self(changed.map(|(key, entry)| (*key, entry.clone())).collect())
     }
 
     pub fn merge(&mut self, other: Self) {
         for (key, entry) in other.0 {
+            let tries = entry.tries;
             let own = self.0.entry(key).or_insert(entry);
-            own.tries = own.tries.max(entry.tries);
+            own.tries = own.tries.max(tries);
         }
     }
 
@@ -82,7 +95,12 @@ impl TrialList {
 
     pub fn summary(&self, actions: &[String]) -> Option<TrialSummary> {
         let mut rows: BTreeMap<Option<String>, BTreeMap<String, TriedCount>> = BTreeMap::new();
+        let mut requests: BTreeMap<String, BTreeMap<String, TriedCount>> = BTreeMap::new();
         for entry in self.0.values() {
+            if let Some(request) = &entry.request {
+                let row = requests.entry(request.clone()).or_default();
+                (row.entry(entry.fault.name(actions)).or_default()).add(entry.tries > 0);
+            }
             let reaction = entry
                 .reaction
                 .map_or("no fault".to_owned(), |it| it.name(actions));
@@ -103,6 +121,7 @@ impl TrialList {
         Some(TrialSummary {
             singles,
             reactions: reactions.collect(),
+            requests,
         })
     }
 }

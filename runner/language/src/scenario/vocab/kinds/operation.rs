@@ -117,6 +117,51 @@ fault!(
 );
 
 fault!(
+    CONNECTION_SPLIT,
+    "connection-split",
+    &["target"],
+    true,
+    "Delivers each message that a target sends over TCP in two parts, 10 ms apart. A message that fills \
+     several packets is split in its last one. If all nodes are targets, so are those of loads.",
+    [
+        TARGET,
+        CONNECTION,
+        &[key(
+            "at",
+            ValueType::Int(1, 65_535),
+            "The number of bytes in the first part. Without it, that differs from one message to the next.",
+        )],
+        LASTING,
+        COMMON
+    ]
+);
+
+fault!(
+    HTTP_ERROR,
+    "http-error",
+    &["target"],
+    true,
+    "Answers the next HTTP/1 request that a target sends with [an error](CALLS.md#error-replies), and closes \
+     its connection. `for` limits how long the fault waits for requests and their replies.",
+    [
+        TARGET,
+        CONNECTION,
+        &[
+            key("status", ValueType::Int(400, 599), "The status code.").default("503"),
+            key(
+                "handled",
+                ValueType::Bool,
+                "Whether the server handles the request first."
+            )
+            .default("false"),
+            key("times", ValueType::Int(1, 1_000), "The number of requests.").default("1"),
+        ],
+        LASTING,
+        COMMON
+    ]
+);
+
+fault!(
     FILE_CORRUPT,
     "file-corrupt",
     &["target"],
@@ -158,5 +203,7 @@ kinds! {
         FileCorrupt = FILE_CORRUPT, Targeted, "Corrupts a file.", since 2;
         FileTruncate = FILE_TRUNCATE, Targeted, "Truncates a file.", since 2;
         ConnectionHold = CONNECTION_HOLD, Targeted, "Delivers one connection's data late.", since 4;
+        ConnectionSplit = CONNECTION_SPLIT, Targeted, "Delivers messages in parts.", since 5;
+        HttpError = HTTP_ERROR, Targeted, "Answers an HTTP request with an error.", since 5;
     }
 }
