@@ -150,6 +150,7 @@ impl TrialSummary {
             let tried = Vec::from_iter(tried.map(|(name, _)| name.as_str()));
             match (tried.len(), faults.len()) {
                 (0, _) => format!("{request}: no fault yet"),
+                (1, 1) => format!("{request}: {}", tried.concat()),
                 (count, all) if count == all => format!("{request}: all {all} faults"),
                 (count, all) => {
                     format!("{request}: {count} of {all} faults ({})", tried.join(", "))

@@ -17,10 +17,11 @@ fn table(restart: &str, promises: &str) -> TrialTable {
         r#"scenario s schema=1 {{
             guest app packages=app restart={restart} {{ command app }}
             guest db binary=db restart={restart}
+            guest mock binary=mock
             network lan
             node app {{ guest app; network lan }}
             node db {{ guest db; network lan }}
-            node mock {{ guest db {{ args mock }}; network lan; spared-from all }}
+            node mock {{ guest mock; network lan; spared-from all }}
             check "true" in=app
             tolerates standard-faults=#false {promises}
             faults {{ random rate="1/s" from="partition,process-kill,process-restart,pause"; quiet "5s" }}
