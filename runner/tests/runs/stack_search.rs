@@ -143,7 +143,7 @@ fn search_queue(start: &str, tries: u64) -> (RunResult, Project) {
         exec sleep 9999"
     );
     write(&project, "www/worker.sh", 0o644, worker);
-    (run(&project, &["-j1"]), project)
+    (run(&project, &[]), project)
 }
 
 #[test]
