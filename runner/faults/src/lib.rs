@@ -22,7 +22,6 @@ pub use control::NodeControl;
 pub use control::ledger::{COMPLETED_LAGS, FaultLedger};
 pub use control::nodes::NodeFaultStates;
 pub use control::queue::TimerId;
-pub use driver::patience::MAX_BACKOFF_NS;
 pub use driver::{TestDriver, completeness_result};
 pub use executor::acknowledgements::Acknowledgements;
 pub use executor::budget::{BudgetUsage, FaultCost};

@@ -3,7 +3,7 @@
 
 mod commands;
 mod composer;
-pub(crate) mod patience;
+mod patience;
 mod suite;
 
 use chaosrun_checkers::property::CheckResult;

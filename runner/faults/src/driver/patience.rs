@@ -10,9 +10,6 @@ const MAX_DOUBLINGS: u32 = 5;
 const LONG_OUTAGE_NS: u64 = 12_000 * MS;
 /// A load then rests this many times as long as the outage has lasted.
 const REST_FACTOR: u64 = 3;
-/// A client that doubles its delays tries again within the length of the outage. TCP and gRPC stop doubling
-/// at two minutes.
-pub const MAX_BACKOFF_NS: u64 = 130_000 * MS;
 
 /// What a stack's loads and checks wait for.
 #[derive(Debug, Clone, Default)]
@@ -32,8 +29,8 @@ impl SuitePatience {
         } else if let Some(began_ns) = self.outage_ns.take()
             && now - began_ns >= LONG_OUTAGE_NS
         {
-            let wait_ns = (now - began_ns).min(MAX_BACKOFF_NS);
-            self.backoff_ns = self.backoff_ns.max(now + wait_ns);
+            // A client that doubles its delays tries again within the length of the outage.
+            self.backoff_ns = self.backoff_ns.max(now.saturating_add(now - began_ns));
         }
     }
 
@@ -78,7 +75,7 @@ mod tests {
 
     #[test]
     fn only_a_long_outage_makes_loads_rest_and_checks_wait() {
-        for (seconds, rests, wait) in [(10, false, 0), (40, true, 40), (360, true, 130)] {
+        for (seconds, rests, wait) in [(10, false, 0), (40, true, 40), (360, true, 360)] {
             let mut patience = SuitePatience::default();
             patience.follow_outage(0, true);
             patience.end_run(0, (seconds - 1) * SECOND, true);

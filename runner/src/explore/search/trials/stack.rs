@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaosrun_faults::MAX_BACKOFF_NS;
 use chaosrun_language::plan::Plan;
 use chaosrun_policies::trials::stack::has_stack_trials;
 use chaosrun_policies::trials::stack::weights::{
@@ -187,7 +186,8 @@ impl TrialTable {
     /// The most time that a trial of a stack adds to the scenario's faults.
     pub fn stack_extension_ns(&self) -> Option<u64> {
         let downtime_ns = u64::from(self.stack.as_ref()?.downtime_s) * SECOND_NS;
-        Some(TURNS_NS + downtime_ns + MAX_BACKOFF_NS)
+        // The wait after an outage is as long as the outage.
+        Some(TURNS_NS + 2 * downtime_ns)
     }
 
     /// Whether a stack has enough moments like this new one.
