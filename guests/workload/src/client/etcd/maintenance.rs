@@ -16,15 +16,12 @@ impl EtcdClient {
         action: &str,
         choice: u64,
     ) -> ClientResult<String> {
-        let status = self.client.status().await?;
-        let header = |field: fn(&ResponseHeader) -> u64| status.header().map_or(0, field);
+        // A status waits while the member restores its store, so only the actions that need one begin with it.
         match action {
             "compact" => {
                 let kept = [0, 0, 1, 3, 10, 100][choice as usize % 6];
-                let revision = header(|it| it.revision().cast_unsigned())
-                    .saturating_sub(kept)
-                    .max(1)
-                    .cast_signed();
+                let status = self.client.status().await?;
+                let revision = (status.header().map_or(0, ResponseHeader::revision) - kept).max(1);
                 // A physical compaction also waits until the old revisions are deleted.
                 let options = choice
                     .is_multiple_of(5)
@@ -36,10 +33,7 @@ impl EtcdClient {
             "defragment" => {
                 self.client.defragment().await?;
                 let size = self.client.status().await?.db_size();
-                Ok(format!(
-                    "the database went from {} to {size} bytes",
-                    status.db_size()
-                ))
+                Ok(format!("the database now has {size} bytes"))
             }
             "backup" => {
                 let (mut snapshot, mut bytes) = (self.client.snapshot().await?, 0);
@@ -49,8 +43,9 @@ impl EtcdClient {
                 Ok(format!("received a snapshot of {bytes} bytes"))
             }
             "transfer-leader" => {
-                self.take_leadership(status.leader(), header(ResponseHeader::member_id))
-                    .await
+                let status = self.client.status().await?;
+                let own = status.header().map_or(0, ResponseHeader::member_id);
+                self.take_leadership(status.leader(), own).await
             }
             "change-members" => self.add_and_remove_learner(choice).await,
             _ => unknown_action(action),
