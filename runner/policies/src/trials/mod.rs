@@ -89,7 +89,7 @@ pub struct TrialPolicy {
     replaced: Option<usize>,
     recorder: MomentRecorder,
     injected: Vec<InjectedStep>,
-    /// The step of each recurring fault.
+    /// The step of each recurring fault, and of each action at a line.
     recurrences: Vec<usize>,
     /// The steps that it has aimed at requests itself, each with the request's server.
     aimed: Vec<(TrialStep, Option<usize>)>,
@@ -244,13 +244,12 @@ impl TrialPolicy {
             return;
         }
         self.recorder.record(node, MomentKind::Line, template, cx);
-        if self.is_suspended(cx) {
-            return;
-        }
+        let is_suspended = self.is_suspended(cx);
         let first_replica = self.recorder.first_replicas[node];
         let is_awaited = |index: &mut usize| {
             let step = self.steps[*index];
-            step.aim == TrialAim::Line(template) && first_replica == Some(step.node)
+            (step.aim, Some(step.node)) == (TrialAim::Line(template), first_replica)
+                && (step.is_maintenance() || !is_suspended)
         };
         if let Some(index) = self.lines.extract_if(.., is_awaited).next() {
             let stream = cx.stream(STREAM);
@@ -410,6 +409,9 @@ impl TrialPolicy {
     fn strike_step(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
         if self.steps[index].recurs() {
             return self.recur(index, node, cx);
+        }
+        if self.steps[index].is_maintenance() {
+            return self.maintain(index, node, cx);
         }
         self.aiming.take_if(|(aimed, _)| *aimed == index);
         self.strike(self.steps[index].fault, node, Some(index), cx);

@@ -106,7 +106,7 @@ pub struct SeenMoment {
     pub cause: Option<TrialFault>,
     /// Whether it has also come without a fault, while the trial only waited.
     pub is_uncaused: bool,
-    /// Whether its server was starting when it first came.
+    /// Whether it has come only while its server was starting.
     pub is_in_start: bool,
     /// The quarters of a second in which it came. A loop is only one chance to interrupt it.
     pub intervals: u32,
@@ -261,6 +261,7 @@ impl MomentRecorder {
             .entry(moment)
             .or_insert((first, Default::default()));
         let last_ns = self.last_ns.insert((node, moment), cx.now);
+        seen.is_in_start &= is_in_start;
         seen.is_uncaused |= self.cause.is_none() && self.is_calm;
         seen.occurrences = seen.occurrences.saturating_add(1);
         seen.rows += u32::from(last_ns.is_none_or(|ns| cx.now >= ns + ROW_GAP_NS));

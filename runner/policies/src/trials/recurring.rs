@@ -73,6 +73,14 @@ impl TrialPolicy {
         }
     }
 
+    /// Starts a step's action, which no turn waits for.
+    pub(super) fn maintain(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
+        if let Some(strike) = strike::strike(self.steps[index].fault, node, true, cx) {
+            self.recurrences.push(index);
+            self.draw_sequel(&strike, true, cx);
+        }
+    }
+
     pub(super) fn recur(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
         if self.recurrences.len() >= MAX_STRIKES {
             return;

@@ -29,8 +29,28 @@ enum SequelCue {
 pub(super) struct PendingSequel {
     fault: TrialFault,
     node: usize,
+    /// Whether it hits the replica that has taken over from that node instead.
+    hits_successor: bool,
     cue: SequelCue,
     expires_ns: u64,
+}
+
+/// Draws one of the `sequels` that the plan allows after a fault.
+fn draw_possible(
+    strike: &HeldFault,
+    sequels: &[(Sequel, u64)],
+    cx: &mut PolicyContext<'_, '_>,
+) -> Option<Sequel> {
+    let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
+        Sequel::None => true,
+        Sequel::Again | Sequel::Onwards | Sequel::Successor => {
+            weights::single(strike.fault) > 0 && strike.fault.surge_writes().is_none()
+        }
+        Sequel::Action => !cx.plan.faults.actions.is_empty(),
+        Sequel::Same(fault) | Sequel::Other(fault) => fault.is_permitted(cx.plan, strike.node),
+    };
+    let sequels = Vec::from_iter(sequels.iter().copied().filter(is_possible));
+    weights::draw(&sequels, cx.stream(STREAM))
 }
 
 impl TrialPolicy {
@@ -49,7 +69,10 @@ impl TrialPolicy {
             return;
         }
         let sequels = weights::sequels(strike.fault, is_at_file, is_alone);
-        let Some((fault, node)) = self.draw_target(strike, sequels, cx) else {
+        let Some(sequel) = draw_possible(strike, sequels, cx) else {
+            return;
+        };
+        let Some((fault, node)) = self.draw_target(strike, sequel, cx) else {
             return;
         };
         if fault.is_crash() && !self.draws_crash(node, cx) {
@@ -58,7 +81,11 @@ impl TrialPolicy {
         self.timers
             .cancel(|it| it == TrialTimer::Sequel, cx.executor);
         let (stream, length_ns) = (cx.stream(STREAM), strike.until_ns - strike.began_ns);
-        let time = weights::draw(weights::sequel_times(strike.fault), stream);
+        let hits_successor = sequel == Sequel::Successor;
+        let time = match hits_successor {
+            true => Some(SequelTime::AfterWrite),
+            false => weights::draw(weights::sequel_times(strike.fault), stream),
+        };
         // A node that is down takes no second fault.
         let is_down = strike.ending == Ending::Restart && node == strike.node;
         let cue = match time {
@@ -79,6 +106,7 @@ impl TrialPolicy {
         self.sequel = Some(PendingSequel {
             fault,
             node,
+            hits_successor,
             cue,
             expires_ns: strike.until_ns.max(cx.now) + PATIENCE_NS,
         });
@@ -99,23 +127,14 @@ impl TrialPolicy {
     fn draw_target(
         &self,
         strike: &HeldFault,
-        sequels: &[(Sequel, u64)],
+        sequel: Sequel,
         cx: &mut PolicyContext<'_, '_>,
     ) -> Option<(TrialFault, usize)> {
-        let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
-            Sequel::None => true,
-            Sequel::Again | Sequel::Onwards => {
-                weights::single(strike.fault) > 0 && strike.fault.surge_writes().is_none()
-            }
-            Sequel::Action => !cx.plan.faults.actions.is_empty(),
-            Sequel::Same(fault) | Sequel::Other(fault) => fault.is_permitted(cx.plan, strike.node),
-        };
-        let sequels = Vec::from_iter(sequels.iter().copied().filter(is_possible));
-        match weights::draw(&sequels, cx.stream(STREAM))? {
+        match sequel {
             Sequel::None => None,
             Sequel::Same(fault) => Some((fault, strike.node)),
             Sequel::Other(fault) => Some((fault, self.draw_peer(fault, strike.node, cx)?)),
-            Sequel::Again => Some((strike.fault, strike.node)),
+            Sequel::Again | Sequel::Successor => Some((strike.fault, strike.node)),
             Sequel::Onwards => {
                 let replicas = Vec::from_iter(replicas_of(cx.plan, strike.node));
                 let next = replicas.iter().find(|node| **node > strike.node);
@@ -162,8 +181,15 @@ impl TrialPolicy {
     }
 
     pub(super) fn strike_sequel(&mut self, cx: &mut PolicyContext<'_, '_>) {
-        if let Some(PendingSequel { fault, node, .. }) = self.sequel.take() {
-            self.strike(fault, node, None, cx);
+        let Some(sequel) = self.sequel.take() else {
+            return;
+        };
+        let node = match sequel.hits_successor {
+            true => cx.draw_successor(sequel.fault, sequel.node),
+            false => Some(sequel.node),
+        };
+        if let Some(node) = node {
+            self.strike(sequel.fault, node, None, cx);
         }
     }
 }

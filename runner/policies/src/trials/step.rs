@@ -68,9 +68,17 @@ impl TrialStep {
         self.fault.is_local() || self.is_at_call() && matches!(self.fault, TrialFault::CutLink)
     }
 
+    /// Whether it starts an action at a line, beside whatever else goes on.
+    pub const fn is_maintenance(self) -> bool {
+        matches!(
+            (self.fault, self.aim),
+            (TrialFault::Action(_), TrialAim::Line(_))
+        )
+    }
+
     /// Whether the next step waits for it.
     pub const fn takes_turn(self) -> bool {
-        !self.is_rare && !self.recurs()
+        !self.is_rare && !self.recurs() && !self.is_maintenance()
     }
 }
 

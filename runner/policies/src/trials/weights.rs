@@ -96,8 +96,11 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
     }
 }
 
-/// The weight of each action as an interruption of a line.
-pub const ACTION_AT_LINE: u64 = 1;
+/// How many actions a trial expects to start at rare lines. They take no server out, so they come on top of
+/// its other steps.
+pub const ACTIONS_AT_LINES: u64 = 4;
+/// One in this many pauses stops the node's kernel too.
+pub(super) const MACHINE_PAUSE_ODDS: u64 = 4;
 /// One in this many faults at a peer does not take the one with which the node has last exchanged a message.
 pub(super) const OTHER_PEER_ODDS: u64 = 3;
 /// The range of the time for which a recurring step rests, at a routine moment and at a rare one.
@@ -154,6 +157,8 @@ pub(super) enum Sequel {
     /// The same class again, at the same node or at another replica.
     Again,
     Onwards,
+    /// The same class at the replica that has taken over, once the first fault has ended.
+    Successor,
     /// Any action at another server.
     Action,
 }
@@ -177,7 +182,7 @@ pub(super) const fn sequels(
     is_at_file: bool,
     is_alone: bool,
 ) -> &'static [(Sequel, u64)] {
-    use Sequel::{Action, Again, None, Onwards, Other, Same};
+    use Sequel::{Action, Again, None, Onwards, Other, Same, Successor};
     match fault {
         // Only a power loss shows whether data has become durable.
         _ if is_at_file => &[
@@ -202,6 +207,10 @@ pub(super) const fn sequels(
             (Other(F::Isolate), 1),
             (Same(F::KILL), 1),
         ],
+        // What maintenance has done to a server's files shows when it starts from them.
+        F::Action(_) if is_alone => &[(None, 1), (Same(F::KILL), 1)],
+        // A server that resumes finds old and new input waiting, and takes that in another order each time.
+        F::PAUSE if is_alone => &[(None, 1), (Successor, 2)],
         _ if is_alone => &[],
         _ => &[
             (None, 24),
@@ -232,8 +241,8 @@ pub(super) const fn sequel_times(fault: F) -> &'static [(SequelTime, u64)] {
     }
 }
 
-/// The weight of one action among those of a sequel.
-pub(super) const fn action(is_rare: bool) -> u64 {
+/// The weight of one action among those of a sequel, or of a line.
+pub const fn action(is_rare: bool) -> u64 {
     if is_rare { 1 } else { 4 }
 }
 

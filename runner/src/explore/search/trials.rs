@@ -32,6 +32,25 @@ use stack::StackTable;
 struct ServerGroup {
     nodes: Vec<usize>,
     faults: Vec<TrialFault>,
+    /// The actions among those, with their weights.
+    actions: Vec<(TrialFault, u64)>,
+}
+
+impl ServerGroup {
+    fn of(plan: &Plan, node: usize) -> Self {
+        let faults = TrialFault::permitted(plan, node);
+        let actions = (0..=u8::MAX)
+            .map(TrialFault::Action)
+            .zip(plan.faults.actions.values());
+        let actions = actions.filter(|(fault, _)| faults.contains(fault));
+        Self {
+            nodes: replicas_of(plan, node).collect(),
+            actions: actions
+                .map(|(fault, it)| (fault, weights::action(it.is_rare)))
+                .collect(),
+            faults,
+        }
+    }
 }
 
 /// A moment, and how often trials have seen it.
@@ -40,7 +59,7 @@ struct KnownMoment {
     moment: Moment,
     /// The fault after which it first came.
     cause: Option<TrialFault>,
-    /// Whether its server was starting then.
+    /// Whether it has come only while its server was starting.
     is_in_start: bool,
     /// The trials that had finished before that.
     before: TrialCount,
@@ -96,10 +115,7 @@ impl TrialTable {
         let is_first = |node: &usize| replicas_of(plan, *node).next() == Some(*node);
         let groups = (0..plan.nodes.len())
             .filter(is_first)
-            .map(|node| ServerGroup {
-                nodes: replicas_of(plan, node).collect(),
-                faults: TrialFault::permitted(plan, node),
-            });
+            .map(|node| ServerGroup::of(plan, node));
         let has_faults = |group: &ServerGroup| {
             let mut faults = group.faults.iter();
             faults.any(|it| weights::single(*it) > 0 && !matches!(it, TrialFault::Action(_)))
@@ -192,15 +208,16 @@ impl TrialTable {
                 && request.is_none_or(|it| it.suits(fault, |node, fault| self.allows(node, fault)))
                 && (suits_start || !known.is_in_start)
         };
-        let own = group.into_iter().flat_map(|it| &it.faults).copied();
-        let actions =
-            own.filter(move |it| matches!(it, TrialFault::Action(_)) && kind == MomentKind::Line);
+        let actions = group
+            .filter(|_| kind == MomentKind::Line)
+            .into_iter()
+            .flat_map(|it| &it.actions);
         let all = match self.stack {
             Some(_) => stack_weights::interruptions(kind),
             None => weights::interruptions(kind),
         };
         let all = all.iter().copied();
-        all.chain(actions.map(|it| (it, CallPhase::After, weights::ACTION_AT_LINE)))
+        all.chain(actions.map(|&(fault, weight)| (fault, CallPhase::After, weight)))
             .filter(move |(fault, ..)| suits(*fault))
             .map(move |(fault, phase, weight)| {
                 let aim = match kind {
@@ -250,7 +267,7 @@ impl TrialTable {
             let known = KnownMoment {
                 moment: seen.moment,
                 cause: seen.cause,
-                is_in_start: seen.is_in_start,
+                is_in_start: true,
                 before: self.finished,
                 seen: TrialCount::default(),
                 intervals: 0,
@@ -258,11 +275,15 @@ impl TrialTable {
                 occurrences: 0,
                 rows: 0,
             };
-            for (step, _) in Vec::from_iter(self.interruptions(&known)) {
+            self.moments.insert(key, known);
+        }
+        // A catch-up may first come during a start, and later in a server that takes any fault.
+        if let Some(known) = self.moments.get_mut(&key).filter(|it| it.is_in_start) {
+            known.is_in_start = seen.is_in_start;
+            for (step, _) in Vec::from_iter(self.interruptions(&self.moments[&key])) {
                 let request = self.stack.as_ref().and_then(|it| it.requests.get(&key));
                 (self.list).add(step, seen.cause, request.map(|it| it.label.clone()));
             }
-            self.moments.insert(key, known);
         }
         if let Some(known) = self.moments.get_mut(&key) {
             known.uncaused = known.uncaused.saturating_add(seen.is_uncaused.into());

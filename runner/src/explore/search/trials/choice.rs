@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
 use chaosrun_policies::trials::weights::{
-    CROWDS, MAX_SKIPS, MINOR_TURN_ODDS, PASSING_ODDS, RECURRING_STEPS, SEQUEL_HALF_LIFE,
-    SINGLE_EIGHTHS, START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_SIXTHS, YIELD,
+    ACTIONS_AT_LINES, CROWDS, MAX_SKIPS, MINOR_TURN_ODDS, PASSING_ODDS, RECURRING_STEPS,
+    SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_SIXTHS,
+    YIELD,
 };
 use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
 use chaosrun_vmm::tape::Stream;
@@ -26,6 +27,24 @@ const OWN_WORK_ODDS: u32 = 6;
 const SELDOM: u64 = 3 * ONE / 2;
 /// An island takes the entries of another only if they are this many times better than its own.
 const FOREIGN_FACTOR: u64 = 64;
+
+/// The interruptions that compete for one share of a trial.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StepPool {
+    Once,
+    Recurring,
+    Maintenance,
+}
+
+impl StepPool {
+    const fn of(step: TrialStep) -> Self {
+        match step {
+            _ if step.recurs() => Self::Recurring,
+            _ if step.is_maintenance() => Self::Maintenance,
+            _ => Self::Once,
+        }
+    }
+}
 
 /// An entry that a trial may take.
 #[derive(Clone, Copy)]
@@ -102,7 +121,8 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
 
     /// The interruptions that take no turn, in a trial with this many `turns` and `waits` among them.
     fn waiting_interruptions(&self, turns: u64, waits: u64, draws: &mut Stream) -> Vec<Offer> {
-        let [mut once, mut recurring] = [false, true].map(|recurs| self.interruptions(recurs));
+        let [mut once, mut recurring] =
+            [StepPool::Once, StepPool::Recurring].map(|it| self.interruptions(it));
         once.retain(|it| it.step.is_rare && draws.below(PASSING_ODDS) != 0);
         let mut offers = Vec::new();
         if 2 * waits > turns {
@@ -119,6 +139,10 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         offers.extend(best_for(once, faults.max(turns / 2)));
         offers.extend(best_for(routine, routine_count));
         offers.extend(best_for(rare, rare_count * faults / (turns + waits)));
+        offers.extend(best_for(
+            self.interruptions(StepPool::Maintenance),
+            ACTIONS_AT_LINES,
+        ));
         offers
     }
 
@@ -139,8 +163,8 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         offers.collect()
     }
 
-    /// The best interruption of each moment, among those that recur or among the others.
-    fn interruptions(&self, recurs: bool) -> Vec<Offer> {
+    /// The best interruption of each moment in a pool.
+    fn interruptions(&self, pool: StepPool) -> Vec<Offer> {
         let crowd_of = |it: &KnownMoment| {
             let is_routine = self.table.is_routine(it);
             (it.moment.node, it.moment.kind, is_routine, it.is_in_start)
@@ -150,12 +174,12 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             *crowds.entry(crowd_of(known)).or_default() += 1;
         }
         moments
-            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)], recurs))
+            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)], pool))
             .collect()
     }
 
     /// The best interruption of a moment, which is one of a `crowd` of its kind.
-    fn interruption(&self, known: &KnownMoment, crowd: u64, recurs: bool) -> Option<Offer> {
+    fn interruption(&self, known: &KnownMoment, crowd: u64, pool: StepPool) -> Option<Offer> {
         let table = self.table;
         let is_rare = !table.is_routine(known);
         let chance = match is_rare {
@@ -163,7 +187,7 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             false => ONE,
         };
         let steps = table.interruptions(known);
-        let steps = Vec::from_iter(steps.filter(|(step, _)| step.recurs() == recurs));
+        let steps = Vec::from_iter(steps.filter(|(step, _)| StepPool::of(*step) == pool));
         let tries: u64 = steps
             .iter()
             .map(|(step, _)| self.tries(*step, chance))
@@ -299,7 +323,7 @@ impl TrialTable {
             few
         };
         let (all_turns, turns) = (turns, turns - waits);
-        let mut routine = ranking.interruptions(false);
+        let mut routine = ranking.interruptions(StepPool::Once);
         routine.retain(|it| !it.step.is_rare);
         let mut offers = best_for(routine, turns * (8 - SINGLE_EIGHTHS) / 8);
 
