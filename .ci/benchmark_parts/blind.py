@@ -8,11 +8,18 @@ import shutil
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TextIO
 
 from .subject import ROOT, Subject
 
 SOURCES = ROOT / "scenarios/benchmark/blind"
 TARGET = "x86_64-unknown-linux-gnu"
+
+
+def apply_patch(bug: Path, tree: Path, log: TextIO | None = None) -> None:
+    # Within a checkout, git would take the patch's paths from its root.
+    outside = {**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)}
+    subprocess.run(["git", "apply", bug / "bug.patch"], cwd=tree, env=outside, stderr=log, check=True)
 
 
 @dataclass(frozen=True)
@@ -46,9 +53,7 @@ class Build:
         ignored = shutil.ignore_patterns("target", "open", "sealed")
         shutil.copytree(SOURCES, tree, ignore=ignored, copy_function=shutil.copy)
         if self.bug:
-            # Within a checkout, git would take the patch's paths from its root.
-            outside = {**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)}
-            subprocess.run(["git", "apply", self.bug / "bug.patch"], cwd=tree, env=outside, check=True)
+            apply_patch(self.bug, tree)
         target = tree.with_name("blind-target")
         options = ["--release", "--locked", "--target", TARGET, "--target-dir", str(target)]
         flags = f"-C target-feature=+crt-static -A warnings --remap-path-prefix={tree}="

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+SEALED_GROUPS = {"sealed", "applications-sealed"}
 
 
 @dataclass(frozen=True)
@@ -19,7 +20,7 @@ class Subject:
     @property
     def is_sealed(self) -> bool:
         """Whether only the total score of its group may be shown."""
-        return self.group == "sealed"
+        return self.group in SEALED_GROUPS
 
     def selection(self) -> list[str]:
         return [str(self.scenario), *(["-E", f"scenario({self.variant})"] if self.variant else [])]

@@ -19,7 +19,16 @@ def median(results: list[Result]) -> str:
     return f"{middle:.1f}" + (f" ({found}/{len(results)})" if found < len(results) else "")
 
 
+def without_errors(results: list[Result]) -> list[Result]:
+    return [result for result in results if not result.error]
+
+
 def cell(subject: Subject, results: list[Result]) -> str:
+    errors = sorted({f"**{result.error}**" for result in results if result.error})
+    return ", ".join(filter(None, [score(subject, without_errors(results)), *errors]))
+
+
+def score(subject: Subject, results: list[Result]) -> str:
     if not results:
         return ""
     if not subject.is_control:
@@ -35,7 +44,7 @@ def finders(results: list[Result]) -> str:
 
 
 def mean(cost: Callable[[Result], float]) -> Callable[[list[Result]], str]:
-    """A miss counts at its cap."""
+    """A miss counts at its cap, or with its whole search if it has none."""
     return lambda results: f"{statistics.geometric_mean(max(cost(it), 0.01) for it in results):.1f}"
 
 
@@ -61,6 +70,10 @@ def table(subjects: list[Subject], results: list[Result]) -> str:
             rows.append([subject.name, *cells, finders(select("explore", subject))])
     # Totals over different bugs could not be compared.
     bugs = [it for it in subjects if not it.is_control and all(select(method, it) for method in methods)]
+    columns = [select(method, *bugs) for method in methods]
     for title, total in TOTALS.items() if bugs else []:
-        rows.append([f"**{title}**", *(total(select(method, *bugs)) for method in methods), ""])
+        rows.append([f"**{title}**", *(total(it) if it else "" for it in map(without_errors, columns)), ""])
+    if any(result.error for column in columns for result in column):
+        counts = [f"{len(column) - len(without_errors(column))} of {len(column)}" for column in columns]
+        rows.append(["**errors, left out above**", *counts, ""])
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)

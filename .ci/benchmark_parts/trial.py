@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,7 @@ TECHNIQUES = (
 METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.
 SEEDS_PER_TRIAL = 10_000
-PROPERTY_FAILED = 1
+PASSED, PROPERTY_FAILED = 0, 1
 
 
 @dataclass(frozen=True)
@@ -27,17 +28,23 @@ class Result:
     subject: str
     method: str
     number: int
-    # In billions: up to the first failure, or the cap.
+    # In billions: up to the first failure, or to the cap or the end of the search.
     instructions: float = 0
     seconds: float = 0
     # The property that failed, if one did.
     failed: str | None = None
     # The technique that found it.
     technique: str | None = None
+    # Why the trial has neither found nor missed its bug.
+    error: str | None = None
+
+
+def seed_of(number: int) -> str:
+    return str(number * SEEDS_PER_TRIAL + 1)
 
 
 def arguments(subject: Subject, method: str, number: int) -> list[str]:
-    seed = str(number * SEEDS_PER_TRIAL + 1)
+    seed = seed_of(number)
     only = ["--techniques", method] if method in TECHNIQUES else ["--mode", "random"] * (method == "seeds")
     limits = ["--jobs", "1", "--for", "1000h", "--stop-after", "1"]
     return ["explore", *subject.selection(), "--seed", seed, "--search-seed", seed, *limits, *only]
@@ -64,6 +71,23 @@ def progress(search: dict[str, Any], result: Result, seconds: float) -> Result:
     return replace(result, failed=next(iter(search["found"])), technique=technique)
 
 
+def watch(pid: int, checkpoint: Path, result: Result) -> Iterator[Result]:
+    """Yields the result so far until the process has exited, and leaves it unreaped.
+
+    A search saves its state when it starts, between rounds, and before it minimizes a failure.
+    """
+    saved, start, exited = 0, 0.0, False
+    while not exited:
+        time.sleep(0.05)
+        exited = has_exited(pid)
+        if checkpoint.exists() and saved != (saved := checkpoint.stat().st_mtime_ns):
+            seconds = cpu_seconds(pid)
+            if search := json.loads(checkpoint.read_text())["state"]["search"]:
+                start = start or seconds
+                result = progress(search, result, seconds - start)
+        yield result
+
+
 def with_settings(binary: Path, subject: Subject, number: int) -> Subject:
     """Trials take the combinations of a scenario's drawn settings in turn."""
     listing = subprocess.run([binary, "list", *subject.selection()], capture_output=True, text=True).stdout
@@ -72,8 +96,6 @@ def with_settings(binary: Path, subject: Subject, number: int) -> Subject:
 
 
 def measure(binary: Path, subject: Subject, method: str, number: int, cap: float) -> Result:
-    """A search saves its state when it starts, between rounds, and before it minimizes a failure."""
-    result, saved, start = Result(subject.name, method, number), 0, 0.0
     subject = with_settings(binary, subject, number)
     with tempfile.TemporaryDirectory() as directory:
         checkpoint, log = Path(directory) / "out/checkpoint.json", Path(directory) / "log"
@@ -81,21 +103,14 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
         with log.open("w") as file:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
         try:
-            while True:
-                time.sleep(0.05)
-                exited = has_exited(process.pid)
-                if checkpoint.exists() and saved != (saved := checkpoint.stat().st_mtime_ns):
-                    seconds = cpu_seconds(process.pid)
-                    if search := json.loads(checkpoint.read_text())["state"]["search"]:
-                        start = start or seconds
-                        result = progress(search, result, seconds - start)
+            for result in watch(process.pid, checkpoint, Result(subject.name, method, number)):
                 if result.failed or result.instructions >= cap:
                     break
-                if exited and not result.instructions and process.wait() == PROPERTY_FAILED:
+            else:
+                if not result.instructions and process.wait() == PROPERTY_FAILED:
                     # The cluster has failed while it started, so there was no search.
                     return replace(result, failed="start-up", technique="start-up")
-                if exited:
-                    raise SystemExit(f"`{shlex.join(command)}` ended without a failure:\n{log.read_text()}")
+                raise SystemExit(f"`{shlex.join(command)}` ended without a failure:\n{log.read_text()}")
         finally:
             process.kill()
             process.wait()

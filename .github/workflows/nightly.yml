@@ -82,6 +82,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The part `bugs` puts it into an image.
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - name: Install the tools without which parts are skipped
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
