@@ -10,4 +10,5 @@ module.exports = [
     files: ["runner/src/starter/**/*.js", "scenarios/**/*.js"],
     languageOptions: { sourceType: "commonjs", globals: globals.node },
   },
+  { files: ["scenarios/**/*.mjs"], languageOptions: { globals: globals.nodeBuiltin } },
 ];
