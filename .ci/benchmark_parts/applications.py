@@ -45,9 +45,9 @@ class Application:
                 if self.bug:
                     apply_patch(self.bug, copy, log)
                 if (copy / "main.go").exists():
-                    # With a list of files and -trimpath, the program does not depend on the copy's path.
+                    # With a list of files and these options, the program does not depend on the copy's path.
                     files = sorted(path.name for path in copy.glob("*.go"))
-                    build = ["go", "build", "-trimpath", "-o", "app", *files]
+                    build = ["go", "build", "-trimpath", "-ldflags=-buildid=", "-o", "app", *files]
                     subprocess.run(build, cwd=copy, env=os.environ | GO, stderr=log, check=True)
             except subprocess.CalledProcessError:
                 return None
