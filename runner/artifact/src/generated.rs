@@ -13,9 +13,12 @@ pub const GITIGNORE_ALL: &str = "*\n";
 /// The file in which an output directory lists what chaosrun wrote.
 pub const OUTPUT_MANIFEST: &str = ".chaosrun-manifest";
 
-/// Whether chaosrun writes its reports to a directory.
-pub(crate) fn is_output_dir(dir: &Path) -> bool {
-    dir.ends_with(DEFAULT_OUTPUT_DIR) || dir.join(OUTPUT_MANIFEST).exists()
+/// Whether chaosrun itself writes a path: a directory of reports, or the pins of images. A project's
+/// directory may be copied into a guest, and must not change because it is being tested.
+pub(crate) fn is_own_output(path: &Path) -> bool {
+    path.ends_with(DEFAULT_OUTPUT_DIR)
+        || path.ends_with("chaosrun.lock")
+        || path.join(OUTPUT_MANIFEST).exists()
 }
 
 /// Whether a directory holds generated files: it is the default output directory, or its

@@ -11,6 +11,7 @@ use chaosrun_language::plan::model::Artifact;
 
 use crate::cache::ArtifactCache;
 use crate::disk_image::HashMethod;
+use crate::generated::is_own_output;
 use crate::guest::sources;
 use crate::kernel::kernel_recipe;
 use crate::progress::ArtifactProgress;
@@ -83,7 +84,7 @@ impl ArtifactResolver for HostFiles {
     }
 
     fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
-        self.tree_of(path, &|_| true)
+        self.tree_of(path, &|it| !is_own_output(it))
     }
 
     fn sources(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
@@ -141,6 +142,32 @@ impl HostFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pins_and_reports_change_neither_a_trees_hash_nor_what_a_guest_gets() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = || {
+            let mut initrd = crate::initrd::Initrd::default();
+            initrd.tree(dir.path()).unwrap();
+            (
+                HostFiles::default().tree(dir.path()).unwrap(),
+                initrd.build(),
+            )
+        };
+        let before = state();
+        for name in [
+            "chaosrun.lock",
+            "chaosrun-out/report.txt",
+            "results/.chaosrun-manifest",
+        ] {
+            let path = dir.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "new").unwrap();
+        }
+        assert!(state() == before);
+        std::fs::write(dir.path().join("app.py"), "").unwrap();
+        assert!(state() != before);
+    }
 
     #[test]
     fn missing_files_and_wrong_types_are_reported() {

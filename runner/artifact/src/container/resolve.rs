@@ -89,9 +89,8 @@ fn locate(
             };
             let is_input = |path: &Path| {
                 !is_ignored(path)
-                    && !crate::generated::is_output_dir(path)
+                    && !crate::generated::is_own_output(path)
                     && !path.ends_with(".git")
-                    && !path.ends_with("chaosrun.lock")
             };
             let mut inputs = files.tree_of(&request.path, &is_input)?.hash().to_owned();
             let dockerfile = dockerfile

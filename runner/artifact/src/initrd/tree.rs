@@ -9,12 +9,13 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::{FsNode, Initrd, InitrdError};
+use crate::generated::is_own_output;
 
 impl Initrd {
     /// Adds everything below the host directory `root`. Symbolic links are copied and never
     /// followed, except that `root` itself may be one. Permission bits, device numbers and hard
     /// links within the tree are preserved. Owners, timestamps and extended attributes are not, and
-    /// holes become zeros.
+    /// holes become zeros. What chaosrun itself writes there is left out.
     ///
     /// # Errors
     /// An entry cannot be read, is a socket, conflicts with an existing entry, or makes the archive
@@ -27,6 +28,9 @@ impl Initrd {
         while let Some((directory, inside)) = pending.pop() {
             for name in sorted_names(&directory)? {
                 let path = directory.join(&name);
+                if is_own_output(&path) {
+                    continue;
+                }
                 let mut inside = inside.clone();
                 if !inside.is_empty() {
                     inside.push(b'/');

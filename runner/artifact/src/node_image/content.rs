@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
+use crate::generated::is_own_output;
 use crate::tree::{TreeHashDetail, hash_file, hash_tree};
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::model::Artifact;
@@ -115,7 +116,7 @@ impl<'a> VerifiedContents<'a> {
     /// Verifies a directory tree against the plan's hash, and returns its path.
     pub(super) fn tree(&self, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
         let path = self.path(artifact, "a directory tree")?;
-        match hash_tree(&path, TreeHashDetail::FileSystem, &|_| true) {
+        match hash_tree(&path, TreeHashDetail::FileSystem, &|it| !is_own_output(it)) {
             Ok((hash, _)) if hash == artifact.hash() => Ok(path),
             Ok(_) => Err(ArtifactError::Changed { path }),
             Err(problem) => Err(ArtifactError::io("read", &path)(std::io::Error::other(
