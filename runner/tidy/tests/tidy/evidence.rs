@@ -10,6 +10,8 @@ use crate::sources::{File, Sources};
 const BENCHMARKS: &str = "scenarios/benchmark/";
 /// All scenarios of one of these systems include its `cluster.kdl`, and so use that file's lock.
 const BLIND: &str = "scenarios/benchmark/blind/";
+/// These stacks have no packages, and their images are made when they run.
+const APPLICATIONS: &str = "scenarios/benchmark/applications/";
 const DIRECTORIES: &[&str] = &["scenarios/found/", "scenarios/published/", BENCHMARKS];
 
 /// The size limit of a lock, in bytes.
@@ -40,7 +42,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
                     format!("use fewer packages (limit {LOCK_LIMIT} bytes)"),
                 );
             }
-        } else if is_scenario(file) {
+        } else if is_scenario(file) && !file.path.starts_with(APPLICATIONS) {
             let shares_lock = file.path.starts_with(BLIND) && !file.path.ends_with("/cluster.kdl");
             if !shares_lock && sources.get(&format!("{}.lock", file.path)).is_none() {
                 report(
