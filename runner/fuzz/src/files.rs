@@ -182,15 +182,28 @@ pub const GDB: FuzzTarget = FuzzTarget {
     test_runs: 100,
 };
 
-/// The names of the requests that guests send.
+/// The names of the requests that guests send, and the errors of their databases.
 pub const REQUEST_NAMES: FuzzTarget = FuzzTarget {
     name: "request_names",
     run: |input| {
         let name = chaosrun_vmm::trace::TracedRequest::of(input).map(|it| it.name);
         assert!(name.is_none_or(|it| it.is_ascii() && it.len() <= 128));
+        if let Some((offset, conflict)) =
+            chaosrun_vmm::world::SqlConflict::for_postgres(input, false)
+        {
+            assert!(
+                input[offset..].starts_with(&conflict[..5])
+                    && offset + conflict.len() <= input.len()
+            );
+        }
+        let conflict = chaosrun_vmm::world::SqlConflict::for_mysql(input, 11);
+        assert!(conflict.is_none_or(|it| it.len() == 11 + input.len()));
     },
     seeds: || {
-        let seeds: [&[u8]; 4] = [
+        let seeds: [&[u8]; 7] = [
+            b"\0\0\x01\x01\x04\0\0\0\x01\x83",
+            b"E\0\0\0\x23SERROR\0VERROR\0C42601\0Msyntax.\0\0",
+            b"\x09\0\0\x01\xff\x28\x04#42000",
             b"POST /api/v1/orders/7?a=b HTTP/1.1\r\n",
             b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
             b"P\0\0\0\x20s\0INSERT INTO \"t\"(a) SELECT 'b'\0",

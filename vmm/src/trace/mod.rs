@@ -26,7 +26,8 @@ pub use call::{
     CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
 };
 pub use call::{CallTraits, FileDetails, partial_write_site};
-pub use request::TracedRequest;
+pub(crate) use request::http2_headers;
+pub use request::{RequestKind, SqlDialect, TracedRequest};
 pub use role::file_role;
 pub(crate) use tracer::SyscallTracer;
 

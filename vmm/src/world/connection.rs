@@ -2,6 +2,7 @@
 
 mod http;
 mod segment;
+mod sql;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::http::HttpErrors;
 use self::segment::OutgoingSegment;
+pub use self::sql::SqlConflict;
 use super::fabric::{Fabric, FrameImpairment, LATENCY_MIN_NS};
 use crate::time::VirtTime;
 
@@ -55,6 +57,8 @@ pub enum ConnectionFaultKind {
     Split(Option<u16>),
     /// HTTP requests on any matching connection get an error as their reply.
     HttpErrors(HttpErrors),
+    /// A statement on any matching connection fails with a conflict.
+    SqlConflict(SqlConflict),
 }
 
 /// A fault of the connections that carry matching data while it is armed. Most kinds hit only the first.
@@ -79,6 +83,10 @@ pub(super) struct ArmedConnectionFaults(
 impl ArmedConnectionFaults {
     /// Disarms a fault, and lets the frames that it has held arrive.
     pub fn disarm(&mut self, id: u64, fabric: &mut Fabric, now: VirtTime) {
+        let kind = self.0.get(&id).map(|(fault, _)| &fault.kind);
+        if matches!(kind, Some(ConnectionFaultKind::SqlConflict(it)) if it.is_open()) {
+            return;
+        }
         let Some((fault, Some(ends))) = self.0.remove(&id) else {
             return;
         };
@@ -141,6 +149,9 @@ impl ArmedConnectionFaults {
                 (ConnectionFaultKind::HttpErrors(errors), Some(segment)) => {
                     errors.apply(ends, matches, segment, frame)
                 }
+                (ConnectionFaultKind::SqlConflict(conflict), Some(segment)) => {
+                    conflict.apply(ends, matches, segment)
+                }
                 (kind, _) => {
                     match (kind, segment.is_some()) {
                         (ConnectionFaultKind::Delay(by_ns), true) if is_hit() => {
@@ -165,6 +176,9 @@ impl ArmedConnectionFaults {
                 };
             }
         }
+        self.0.retain(|_, (fault, _)| {
+            !matches!(&fault.kind, ConnectionFaultKind::SqlConflict(it) if it.is_done())
+        });
         if let Some(segment) = segment.filter(|_| resets) {
             // One reset is enough: the receiver answers the retransmission with its own.
             self.0.retain(|_, (fault, at)| {

@@ -39,7 +39,7 @@ pub use command::WorldCommand;
 pub use config::{
     LinkFaultLayer, LinkRule, NetworkConfig, NicConfig, NodeConfig, Reachability, WorldConfig,
 };
-pub use connection::{ConnectionFault, ConnectionFaultKind, HttpErrors};
+pub use connection::{ConnectionFault, ConnectionFaultKind, HttpErrors, SqlConflict};
 pub use event::{WorldEvent, WorldEventKind};
 pub use fabric::{
     Chance, InFlightInfo, LATENCY_MIN_NS, LinkCounters, LinkFault, LinkFaultKind, LinkShape,

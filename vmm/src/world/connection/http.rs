@@ -1,4 +1,4 @@
-//! Error replies to HTTP/1 requests, as from a proxy between a client and its server.
+//! Error replies to HTTP requests, as from a proxy between a client and its server.
 //!
 //! An error ends its connection, so no later sequence numbers need to be translated. It always takes the
 //! place of a frame from the server, and so meets the same link and the same faults as a real reply.
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OutgoingFrame;
 use super::segment::OutgoingSegment;
-use crate::trace::TracedRequest;
+use crate::trace::{RequestKind, TracedRequest, http2_headers};
 use crate::world::fabric::FrameImpairment;
 
 /// The most requests that one fault answers.
@@ -34,6 +34,8 @@ struct HttpExchange {
     ends: [SocketAddrV4; 2],
     /// The sequence numbers of the request's first byte, and after the last one that the client has sent.
     request: [u32; 2],
+    /// The request's stream, if it is in HTTP/2.
+    stream: Option<u32>,
     stage: ExchangeStage,
 }
 
@@ -73,13 +75,18 @@ impl HttpErrors {
         if matches
             && self.left > 0
             && self.exchanges.len() < MAX_EXCHANGES
-            && TracedRequest::of(segment.payload).is_some_and(|it| it.is_http)
+            && let Some(stream) = TracedRequest::of(segment.payload).and_then(|it| match it.kind {
+                RequestKind::Http => Some(None),
+                RequestKind::Http2(stream) => Some(Some(stream)),
+                RequestKind::Rows(_) | RequestKind::Other => None,
+            })
             && self.exchanges.iter().all(|it| it.ends != ends)
         {
             self.left -= 1;
             self.exchanges.push(HttpExchange {
                 ends,
                 request: [segment.header.sequence_number; 2],
+                stream,
                 stage: ExchangeStage::AwaitsServer,
             });
         }
@@ -131,12 +138,10 @@ impl HttpExchange {
         let mut header = segment.header.clone();
         let is_due = match segment.payload {
             [] => !is_handled && !header.rst,
+            _ if !is_handled => false,
+            reply if let Some(stream) = self.stream => http2_headers(reply).any(|it| it == stream),
             // A status of 1xx precedes the real reply.
-            reply => {
-                is_handled
-                    && reply.starts_with(b"HTTP/1.")
-                    && reply.get(9).is_some_and(|digit| *digit != b'1')
-            }
+            reply => reply.starts_with(b"HTTP/1.") && reply.get(9).is_some_and(|it| *it != b'1'),
         };
         if !is_due {
             return None;
@@ -146,10 +151,29 @@ impl HttpExchange {
             header.acknowledgment_number = self.request[1];
         }
         (header.psh, header.fin) = (true, true);
-        // Without a length, the end of the connection ends the empty body (RFC 9112, 6.3).
-        let reply = format!("HTTP/1.1 {status} {}\r\n\r\n", reason_of(status));
-        Some(segment.with(header, reply.as_bytes()))
+        let reply = match self.stream {
+            // Without a length, the end of the connection ends the empty body (RFC 9112, 6.3).
+            None => format!("HTTP/1.1 {status} {}\r\n\r\n", reason_of(status)).into_bytes(),
+            Some(stream) => http2_reply(stream, status),
+        };
+        Some(segment.with(header, &reply))
     }
+}
+
+/// Empty settings, with which a server must begin, and headers that end the stream. Their only field is
+/// `:status`, as a literal that leaves the client's table alone (RFC 7541, 6.2.2).
+fn http2_reply(stream: u32, status: u16) -> Vec<u8> {
+    const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+    const HEADERS: &[u8] = &[0, 0, 5, 1, 5];
+    let digits = status.to_string();
+    [
+        SETTINGS,
+        HEADERS,
+        &stream.to_be_bytes(),
+        &[8, 3],
+        digits.as_bytes(),
+    ]
+    .concat()
 }
 
 const fn reason_of(status: u16) -> &'static str {
