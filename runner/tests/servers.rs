@@ -286,6 +286,14 @@ fn etcd_repeats_the_events_of_a_watch_after_a_snapshot() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn etcd_hangs_if_it_defragments_while_it_installs_a_snapshot() {
+    let file = scenario("published/etcd-20271");
+    sweep(&file, "fixed", "1..1", 0);
+    assert!(sweep(&file, "affected", "1..1", 1).contains("✗ replicas-agree"));
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn hashicorp_raft_installs_one_snapshot_again_and_again() {
     assert_published("hashicorp-raft-697", "Installed remote snapshot");
 }
