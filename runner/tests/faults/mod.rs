@@ -28,6 +28,7 @@ mod memory;
 mod network;
 mod node;
 mod process;
+mod replies;
 mod requests;
 mod snapshots;
 
@@ -54,6 +55,7 @@ fn every_kind_of_fault_has_a_test() {
     let tested: Vec<&str> = files
         .iter()
         .chain(crash::TESTED)
+        .chain(replies::TESTED)
         .chain(disk_full::TESTED)
         .copied()
         .flatten()

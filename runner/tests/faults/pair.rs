@@ -33,7 +33,7 @@ pub const MILLI: u64 = 1_000_000;
 /// ```
 ///
 /// The tests are in the merge tier. If `default_tier` precedes a base that does not boot `tiny`, the first
-/// of them is in the default tier.
+/// of them is in the default tier. With `nightly`, all are in that tier.
 macro_rules! faults {
     (@tiers $first:meta, $others:meta, $base:expr; $($kind:literal => $name:ident,
         $faults:literal $(- $control:literal)?, |$with:ident, $without:ident| $body:block)+) => {
@@ -54,6 +54,9 @@ macro_rules! faults {
             #[$others]
             fn $other() $other_body
         )*
+    };
+    (nightly $($rest:tt)+) => {
+        faults!(@tiers ignore = "takes over 10 CPU seconds", ignore = "takes over 10 CPU seconds", $($rest)+);
     };
     (default_tier $($rest:tt)+) => {
         faults!(@tiers cfg(test), ignore = "merge: takes seconds", $($rest)+);

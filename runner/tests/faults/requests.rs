@@ -25,7 +25,7 @@ scenario "requests" schema=1 {
 }"#;
 
 /// What follows `prefix` in each line of the consoles that has it.
-fn after(observed: &Observed, prefix: &str) -> Vec<String> {
+pub fn after(observed: &Observed, prefix: &str) -> Vec<String> {
     let consoles = observed.consoles();
     let rests = consoles.lines().filter_map(|line| line.split_once(prefix));
     rests.map(|(_, rest)| rest.trim().to_owned()).collect()

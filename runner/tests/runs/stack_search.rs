@@ -119,6 +119,11 @@ x-chaosrun:
 
 /// Searches a queue with its default faults. Its worker first runs `start`, and gives up after these `tries`.
 fn search_queue(start: &str, tries: u64) -> (RunResult, Project) {
+    let project = queue(start, tries);
+    (run(&project, &[]), project)
+}
+
+fn queue(start: &str, tries: u64) -> Project {
     let project = stack("");
     write(
         &project,
@@ -143,7 +148,22 @@ fn search_queue(start: &str, tries: u64) -> (RunResult, Project) {
         exec sleep 9999"
     );
     write(&project, "www/worker.sh", 0o644, worker);
-    (run(&project, &[]), project)
+    project
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_pass_lists_slow_lookups_and_a_retry_without_a_delay() {
+    let project = queue(
+        "while :; do until work; do sleep 0.02; done; sleep 0.3; done",
+        0,
+    );
+    let compose = format!("{QUEUE}  tolerates: {{ downtime: 0s }}\n");
+    write(&project, "compose.yaml", 0o644, compose);
+    run(&project, &[])
+        .exits(PASSED)
+        .prints("worker → DNS: slow lookup")
+        .prints("worker → queue: GET /cgi-bin/work: retried");
 }
 
 #[test]

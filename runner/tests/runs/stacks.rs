@@ -425,8 +425,8 @@ fn a_compose_file_can_change_the_default_promises() {
     for (promises, parts) in [
         ("", ["deployment", "nodes=1", r#"stop-grace="1m30s""#]),
         (
-            "tolerates: {down: 2, http-errors: false}",
-            ["http-errors=#false", "nodes=2", "standard-faults=#false"],
+            "tolerates: {down: 2, error-replies: false}",
+            ["error-replies=#false", "nodes=2", "standard-faults=#false"],
         ),
         (
             "tolerates: {downtime: 1m, disks: [failing]}",

@@ -1,7 +1,9 @@
 //! Operation faults, which hit one system call, connection or file.
 
 use chaosrun_protocol::control::{Action as GuestAction, DAMAGE_FILE};
-use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, HttpErrors, OperationCommand};
+use chaosrun_vmm::world::{
+    ConnectionFault, ConnectionFaultKind, HttpErrors, OperationCommand, SqlConflict,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{DrawContext, MS};
@@ -66,6 +68,7 @@ pub(super) fn draw(
         OperationFaultKind::ConnectionHold => OperationAction::ConnectionHold { connection },
         OperationFaultKind::ConnectionSplit
         | OperationFaultKind::HttpError
+        | OperationFaultKind::SqlError
         | OperationFaultKind::FileCorrupt
         | OperationFaultKind::FileTruncate => return None,
     })
@@ -120,6 +123,16 @@ impl FaultResolver<'_> {
                 let mut details = vec![("status", status.into()), ("handled", handled.into())];
                 details.extend((times > 1).then(|| ("times", times.into())));
                 (self.prepare_connection(name, connection, kind)?, details)
+            }
+            OperationAction::SqlError {
+                connection,
+                deadlock,
+            } => {
+                let kind = ConnectionFaultKind::SqlConflict(SqlConflict::new(*deadlock));
+                (
+                    self.prepare_connection(name, connection, kind)?,
+                    vec![("deadlock", (*deadlock).into())],
+                )
             }
             OperationAction::FileCorrupt {
                 target,

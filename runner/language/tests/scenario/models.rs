@@ -32,6 +32,7 @@ fn a_key_or_value_gets_one_error_under_the_model_before_its_own() {
         (&fault("call-error n1 error=short"), "short", 3),
         (&fault("connection-hold n1"), "connection-hold", 4),
         (&fault("http-error n1"), "http-error", 5),
+        (&fault("sql-error n1"), "sql-error", 5),
         (&fault("power-loss n1 keep=holes"), "holes", 3),
     ] {
         let refused = messages(body, since - 1);

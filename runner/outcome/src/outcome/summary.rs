@@ -131,6 +131,9 @@ pub struct TrialSummary {
     /// The requests between the services of a stack, each with the classes of faults that suit it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<String, BTreeMap<String, TriedCount>>,
+    /// Those that were repeated many times in a row without a delay while they got errors, and how often.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub undelayed_retries: BTreeMap<String, u32>,
 }
 
 /// The interruptions of a system's reaction to one class of faults.
@@ -143,9 +146,15 @@ pub struct ReactionSummary {
 }
 
 impl TrialSummary {
-    /// A line for each request, with the faults that it has had.
+    /// A line for each request, with the faults that it has had, and one for each that was retried without a
+    /// delay.
     pub fn request_lines(&self) -> impl Iterator<Item = String> {
-        self.requests.iter().map(|(request, faults)| {
+        let retries = self.undelayed_retries.iter().map(|(request, count)| {
+            format!(
+                "{request}: retried {count} times in a row without a delay, while it got errors"
+            )
+        });
+        let faults = self.requests.iter().map(|(request, faults)| {
             let tried = faults.iter().filter(|(_, count)| count.tried > 0);
             let tried = Vec::from_iter(tried.map(|(name, _)| name.as_str()));
             match (tried.len(), faults.len()) {
@@ -156,7 +165,8 @@ impl TrialSummary {
                     format!("{request}: {count} of {all} faults ({})", tried.join(", "))
                 }
             }
-        })
+        });
+        faults.chain(retries)
     }
 }
 

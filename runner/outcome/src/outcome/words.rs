@@ -199,6 +199,7 @@ impl InjectedFault {
             "connection-hold" => format!("the data of a connection of {nodes} was held back"),
             "connection-split" => format!("messages from {nodes} arrived in parts"),
             "http-error" => self.http_error(&nodes),
+            "sql-error" => format!("a transaction of {nodes} failed with a conflict"),
             "join" => format!("{nodes} joined"),
             "restart" if text("grace").is_some() => format!("{nodes} {was} rebooted cleanly"),
             "connection-reset" => format!("a connection of {nodes} was reset"),
@@ -235,6 +236,11 @@ impl InjectedFault {
                 format!(
                     "the reply of {server} to `{request}` reached {client} up to {} late",
                     length?
+                )
+            }
+            ("sql-error", false) => {
+                format!(
+                    "{server} rolled back a transaction of {client} at `{request}`, for a conflict"
                 )
             }
             ("http-error", false) => {

@@ -121,6 +121,32 @@ fn most_outages_wait_for_the_failover_and_some_end_before_it() {
 }
 
 #[test]
+fn a_pause_ends_with_the_failover_and_often_moves_on_to_another_replica() {
+    let steps = [TrialStep {
+        is_alone: true,
+        ..single(TrialFault::PAUSE)
+    }];
+    let (plan, failover_ns) = (
+        promising("outage=\"3s\"; workload set client=redis"),
+        3_200 * MS,
+    );
+    let trials =
+        Vec::from_iter((0..60).map(|seed| trial(&plan, seed, &steps, serving_from(failover_ns))));
+    let (prompt, others): (Vec<_>, Vec<_>) = (trials.iter())
+        .partition(|it| (failover_ns..failover_ns + 20 * MS).contains(&it.stages[1].0));
+    assert!(2 * prompt.len() > others.len(), "{}", prompt.len());
+    let moves_on = |it: &&&Trial| {
+        let nodes_of = |index: usize| {
+            it.stages
+                .get(index)
+                .map(|(.., fault)| &fault.affected_nodes)
+        };
+        nodes_of(2).is_some() && nodes_of(2) != nodes_of(0)
+    };
+    assert!(2 * prompt.iter().filter(moves_on).count() > prompt.len());
+}
+
+#[test]
 fn a_stuck_system_gets_no_step_that_could_revive_it() {
     let steps = [TrialFault::Blackout, TrialFault::POWER_LOSS].map(single);
     let mut trials =
@@ -391,6 +417,7 @@ fn faults_keep_to_the_durations_that_their_block_states() {
 fn each_step_survives_its_stored_form() {
     let mut aims = vec![TrialAim::Leader, TrialAim::Follower, TrialAim::Line(3)];
     aims.extend([TrialAim::Request, TrialAim::Peer(1), TrialAim::Lasting(45)]);
+    aims.push(TrialAim::Replica(2));
     let phases = [CallPhase::Before, CallPhase::After, CallPhase::Flush(1)];
     aims.extend(phases.map(|phase| TrialAim::Call(u32::MAX, phase)));
     for fault in (0..).map_while(|number| TrialFault::try_from(number).ok()) {
@@ -405,5 +432,5 @@ fn each_step_survives_its_stored_form() {
         }
     }
     assert!(TrialStep::try_from([u32::MAX, 0, 0, 0]).is_err());
-    assert!(TrialStep::try_from([1, 0, 36, 0]).is_err());
+    assert!(TrialStep::try_from([1, 0, 40, 0]).is_err());
 }

@@ -89,7 +89,7 @@ pub struct TrialPolicy {
     replaced: Option<usize>,
     recorder: MomentRecorder,
     injected: Vec<InjectedStep>,
-    /// The step of each recurring fault, and of each action at a line.
+    /// The step of each recurring fault, and of each maintenance.
     recurrences: Vec<usize>,
     /// The steps that it has aimed at requests itself, each with the request's server.
     aimed: Vec<(TrialStep, Option<usize>)>,
@@ -244,12 +244,13 @@ impl TrialPolicy {
             return;
         }
         self.recorder.record(node, MomentKind::Line, template, cx);
-        let is_suspended = self.is_suspended(cx);
+        if self.is_suspended(cx) {
+            return;
+        }
         let first_replica = self.recorder.first_replicas[node];
         let is_awaited = |index: &mut usize| {
             let step = self.steps[*index];
-            (step.aim, Some(step.node)) == (TrialAim::Line(template), first_replica)
-                && (step.is_maintenance() || !is_suspended)
+            step.aim == TrialAim::Line(template) && first_replica == Some(step.node)
         };
         if let Some(index) = self.lines.extract_if(.., is_awaited).next() {
             let stream = cx.stream(STREAM);
@@ -320,8 +321,10 @@ impl TrialPolicy {
                 }
             }
         } else {
+            // Maintenance aborts no work, and a catch-up often follows two faults.
+            let is_fault = |index: &usize| !self.steps[*index].is_maintenance();
             self.suspended
-                .extend(self.traps.disarm(|_| true, cx.executor));
+                .extend(self.traps.disarm(is_fault, cx.executor));
             self.suspended.sort_unstable();
             self.suspended.dedup();
             self.aiming = None;
@@ -396,7 +399,11 @@ impl TrialPolicy {
                 self.steps[index] = aimed;
                 self.arm(index, false, cx);
             }
-            TrialAim::Leader | TrialAim::Follower | TrialAim::Peer(_) | TrialAim::Lasting(_) => {
+            TrialAim::Leader
+            | TrialAim::Follower
+            | TrialAim::Peer(_)
+            | TrialAim::Lasting(_)
+            | TrialAim::Replica(_) => {
                 if let Some(node) = cx.draw_in_role(step) {
                     self.strike_step(index, node, cx);
                 }

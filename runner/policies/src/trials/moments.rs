@@ -4,20 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_faults::{mounted_disk, peer_of};
 use chaosrun_language::plan::Plan;
-use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
+use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase, RequestKind};
 use serde::{Deserialize, Serialize};
 
-use super::{MS, TrialFault, stack};
+use super::{MS, StackFault, TrialFault, stack};
 use crate::PolicyContext;
 
 /// The limit for each kind, so that endless log lines or messages do not crowd out the others.
 const MAX_OF_KIND: usize = 384;
 /// The limit for all kinds.
-pub const MAX_MOMENTS: usize = MAX_OF_KIND * (MomentKind::Message as usize + 1);
+pub const MAX_MOMENTS: usize = MAX_OF_KIND * (MomentKind::Lookup as usize + 1);
 const INTERVAL_NS: u64 = 250 * MS;
 /// A pause of this length ends a row.
 const ROW_GAP_NS: u64 = 200 * MS;
 const DNS_PORT: u16 = 53;
+/// A request that comes again within this time is repeated without a delay.
+const RETRY_GAP_NS: u64 = 50 * MS;
 
 /// What a server is doing at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,10 +43,14 @@ pub enum MomentKind {
     Line,
     /// A service of a stack sends another a request that has a name.
     Request,
-    /// The same in HTTP/1.
+    /// The same in HTTP.
     HttpRequest,
+    /// The same with a statement on the rows of a database.
+    SqlRequest,
     /// It sends anything else on a connection that it has opened to another.
     Message,
+    /// It asks DNS for a name.
+    Lookup,
 }
 
 impl MomentKind {
@@ -127,9 +133,20 @@ pub struct SeenRequest {
     pub servers: BTreeSet<usize>,
     /// The services and the request's name, for reports.
     pub label: String,
+    /// The most times in a row that it was repeated without a delay, while requests got errors.
+    pub retries: u32,
 }
 
 impl SeenRequest {
+    const fn new(moment: Moment) -> Self {
+        Self {
+            moment,
+            servers: BTreeSet::new(),
+            label: String::new(),
+            retries: 0,
+        }
+    }
+
     /// The first of its servers.
     pub fn server(&self) -> Option<usize> {
         self.servers.first().copied()
@@ -178,12 +195,23 @@ pub(super) struct MomentRecorder {
     counts: MomentCounts,
     /// When each node has last had each moment.
     last_ns: BTreeMap<(usize, Moment), u64>,
+    /// The request that each node is repeating, with its last time and the number of repetitions.
+    repeats: BTreeMap<usize, (Moment, u64, u32)>,
 }
 
 impl MomentRecorder {
     pub fn on_call(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) {
         let peer = peer_of(cx.plan, event).filter(|peer| cx.plan.is_server(*peer));
         self.last_peers.extend(peer.map(|peer| (event.node, peer)));
+        if self.is_stack && event.call.kind == CallKind::Send {
+            if event.call.port == Some(DNS_PORT) {
+                return self.record_lookup(event, cx);
+            }
+            // A service that answers in between is passing on its own clients' requests.
+            if !event.call.is_on_client_socket() {
+                self.repeats.remove(&event.node);
+            }
+        }
         match (MomentKind::of(event, cx.plan, peer.is_some()), peer) {
             (Some(MomentKind::Send), Some(peer)) if self.is_stack => {
                 self.record_request(event, peer, cx);
@@ -193,22 +221,45 @@ impl MomentRecorder {
         }
     }
 
+    fn record_lookup(&mut self, event: &CallEvent, cx: &PolicyContext<'_, '_>) {
+        if let Some(moment) = self.record(event.node, MomentKind::Lookup, event.call.site, cx) {
+            self.requests.entry(moment).or_insert_with(|| SeenRequest {
+                label: format!("{} → DNS", cx.plan.nodes[moment.node].name),
+                ..SeenRequest::new(moment)
+            });
+        }
+    }
+
     fn record_request(&mut self, event: &CallEvent, peer: usize, cx: &PolicyContext<'_, '_>) {
         let kind = match &event.request {
             _ if !event.call.is_on_client_socket() || peer == event.node => return,
-            Some(request) if request.is_http => MomentKind::HttpRequest,
-            Some(_) => MomentKind::Request,
+            Some(request) => match request.kind {
+                RequestKind::Http | RequestKind::Http2(_) => MomentKind::HttpRequest,
+                RequestKind::Rows(_) => MomentKind::SqlRequest,
+                RequestKind::Other => MomentKind::Request,
+            },
             None => MomentKind::Message,
         };
         let Some(moment) = self.record(event.node, kind, event.call.site, cx) else {
             return;
         };
         let server = self.first_replicas[peer].unwrap_or(peer);
-        let request = self.requests.entry(moment).or_insert_with(|| SeenRequest {
-            moment,
-            servers: BTreeSet::new(),
-            label: String::new(),
-        });
+        let request = self
+            .requests
+            .entry(moment)
+            .or_insert_with(|| SeenRequest::new(moment));
+        let has_errors =
+            self.cause == Some(TrialFault::Stack(StackFault::Overload)) && !self.is_calm;
+        if has_errors && kind == MomentKind::HttpRequest {
+            let count = match self.repeats.get(&event.node) {
+                Some(&(last, at_ns, count)) if last == moment && cx.now - at_ns < RETRY_GAP_NS => {
+                    count + 1
+                }
+                _ => 0,
+            };
+            self.repeats.insert(event.node, (moment, cx.now, count));
+            request.retries = request.retries.max(count);
+        }
         if request.servers.insert(server) {
             let name_of = |node: &usize| cx.plan.nodes[*node].name.as_str();
             let servers = Vec::from_iter(request.servers.iter().map(name_of)).join(" or ");

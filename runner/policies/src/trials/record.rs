@@ -37,7 +37,7 @@ pub struct TrialRecord {
     pub missed: Vec<TrialStep>,
     /// The faults, in order.
     pub injected: Vec<InjectedStep>,
-    /// The step of each recurring fault, and of each action at a line. Those are not among the others.
+    /// The step of each recurring fault, and of each maintenance. Those are not among the others.
     pub recurrences: Vec<usize>,
     /// The number of [intervals](SeenMoment::intervals) with some time without faults.
     pub calm_intervals: u32,

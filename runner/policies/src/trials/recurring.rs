@@ -4,8 +4,13 @@
 use chaosrun_faults::log_uniform_over;
 
 use super::weights::{RECURRENCE_GAPS_NS, RECURRENCE_REST_FACTOR, RECURRING_SEQUEL_ODDS};
-use super::{MAX_STRIKES, STREAM, TrialPolicy, strike};
+use super::{MAX_STRIKES, MS, STREAM, TrialFault, TrialPolicy, strike};
 use crate::PolicyContext;
+use crate::released::SEQUENCE;
+use crate::schedule::hold;
+
+/// Long enough for an action on a small database, and shorter than most timeouts.
+const MAINTENANCE_HOLD_NS: u64 = 200 * MS;
 
 /// A recurring step that is not waiting for its moment.
 #[derive(Debug, Clone, Copy)]
@@ -73,11 +78,17 @@ impl TrialPolicy {
         }
     }
 
-    /// Starts a step's action, which no turn waits for.
+    /// Starts a step's action, and stalls the trapped call. Otherwise the work would be over before the
+    /// server gets to the action.
     pub(super) fn maintain(&mut self, index: usize, node: usize, cx: &mut PolicyContext<'_, '_>) {
-        if let Some(strike) = strike::strike(self.steps[index].fault, node, true, cx) {
-            self.recurrences.push(index);
-            self.draw_sequel(&strike, true, cx);
+        if strike::strike(self.steps[index].fault, node, true, cx).is_none() {
+            return;
+        }
+        self.recurrences.push(index);
+        if TrialFault::HOLD.is_permitted(cx.plan, node)
+            && cx.try_start_on(node, &hold(SEQUENCE, MAINTENANCE_HOLD_NS))
+        {
+            self.pace.disturb(cx.now + MAINTENANCE_HOLD_NS);
         }
     }
 

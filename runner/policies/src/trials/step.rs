@@ -24,6 +24,8 @@ pub enum TrialAim {
     Peer(usize),
     /// Any, at any time. The fault lasts this many seconds.
     Lasting(u32),
+    /// This one, at any time.
+    Replica(usize),
 }
 
 /// A fault of a trial. Its turn comes when the system has reacted to the steps before it.
@@ -68,12 +70,9 @@ impl TrialStep {
         self.fault.is_local() || self.is_at_call() && matches!(self.fault, TrialFault::CutLink)
     }
 
-    /// Whether it starts an action at a line, beside whatever else goes on.
+    /// Whether it runs an action while a call is stalled, beside whatever else goes on.
     pub const fn is_maintenance(self) -> bool {
-        matches!(
-            (self.fault, self.aim),
-            (TrialFault::Action(_), TrialAim::Line(_))
-        )
+        matches!(self.fault, TrialFault::Action(_)) && self.is_at_call()
     }
 
     /// Whether the next step waits for it.
@@ -95,6 +94,7 @@ impl From<TrialStep> for [u32; 4] {
             TrialAim::Request => (6, 0),
             TrialAim::Peer(node) => (7, node as u32),
             TrialAim::Lasting(seconds) => (8, seconds),
+            TrialAim::Replica(node) => (9, node as u32),
         };
         let aim = 4 * aim + 2 * u32::from(step.is_alone) + u32::from(step.is_rare);
         let aim = aim | u32::from(step.max_skip) << 8;
@@ -119,6 +119,7 @@ impl TryFrom<[u32; 4]> for TrialStep {
                 6 => TrialAim::Request,
                 7 => TrialAim::Peer(id as usize),
                 8 => TrialAim::Lasting(id),
+                9 => TrialAim::Replica(id as usize),
                 phase => TrialAim::Call(id, *PHASES.get(phase - 3).ok_or("an unknown aim")?),
             },
         })

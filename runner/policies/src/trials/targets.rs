@@ -71,6 +71,9 @@ impl PolicyContext<'_, '_> {
     /// Draws a node with the role that a single fault aims at, or any replica while none leads.
     pub(super) fn draw_in_role(&mut self, step: TrialStep) -> Option<usize> {
         let mut nodes = step.targets(self.plan);
+        if let TrialAim::Replica(only) = step.aim {
+            nodes.retain(|node| *node == only);
+        }
         if let Some(leader) = self.leader_among(&nodes).filter(|_| nodes.len() > 1) {
             nodes.retain(|node| (*node == leader) == (step.aim == TrialAim::Leader));
         }

@@ -92,13 +92,17 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
             (F::KillPeer, After, 2),
             (F::Heal, After, 1),
         ],
-        MomentKind::Request | MomentKind::HttpRequest | MomentKind::Message => &[],
+        MomentKind::Request
+        | MomentKind::HttpRequest
+        | MomentKind::SqlRequest
+        | MomentKind::Message
+        | MomentKind::Lookup => &[],
     }
 }
 
-/// How many actions a trial expects to start at rare lines. They take no server out, so they come on top of
-/// its other steps.
-pub const ACTIONS_AT_LINES: u64 = 4;
+/// How many actions a trial expects to start inside the work on a file. They take no server out, so they come
+/// on top of its other steps.
+pub const MAINTENANCE_STEPS: u64 = 3;
 /// One in this many pauses stops the node's kernel too.
 pub(super) const MACHINE_PAUSE_ODDS: u64 = 4;
 /// One in this many faults at a peer does not take the one with which the node has last exchanged a message.
@@ -207,8 +211,6 @@ pub(super) const fn sequels(
             (Other(F::Isolate), 1),
             (Same(F::KILL), 1),
         ],
-        // What maintenance has done to a server's files shows when it starts from them.
-        F::Action(_) if is_alone => &[(None, 1), (Same(F::KILL), 1)],
         // A server that resumes finds old and new input waiting, and takes that in another order each time.
         F::PAUSE if is_alone => &[(None, 1), (Successor, 2)],
         _ if is_alone => &[],
@@ -241,7 +243,7 @@ pub(super) const fn sequel_times(fault: F) -> &'static [(SequelTime, u64)] {
     }
 }
 
-/// The weight of one action among those of a sequel, or of a line.
+/// The weight of one action among those of a sequel, or of a moment.
 pub const fn action(is_rare: bool) -> u64 {
     if is_rare { 1 } else { 4 }
 }

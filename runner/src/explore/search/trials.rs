@@ -14,8 +14,8 @@ use std::io;
 use chaosrun_language::plan::Plan;
 use chaosrun_policies::trials::stack::weights as stack_weights;
 use chaosrun_policies::trials::{
-    Moment, MomentCounts, MomentKind, SeenMoment, StackFault, TrialAim, TrialFault, TrialRecord,
-    TrialStep, replicas_of, weights,
+    Moment, MomentCounts, MomentKind, SeenMoment, SeenRequest, StackFault, TrialAim, TrialFault,
+    TrialRecord, TrialStep, replicas_of, weights,
 };
 use chaosrun_simulator::validation::require;
 use chaosrun_vmm::trace::CallPhase;
@@ -203,13 +203,15 @@ impl TrialTable {
             let suits_start = matches!(
                 fault,
                 TrialFault::KILL | TrialFault::POWER_LOSS | TrialFault::ERROR
-            );
+            ) || self.slows_start(node, fault);
             group.is_some_and(|it| it.faults.contains(&fault))
                 && request.is_none_or(|it| it.suits(fault, |node, fault| self.allows(node, fault)))
                 && (suits_start || !known.is_in_start)
         };
         let actions = group
-            .filter(|_| kind == MomentKind::Line)
+            .filter(|_| {
+                self.stack.is_none() && matches!(kind, MomentKind::Sync | MomentKind::Replace)
+            })
             .into_iter()
             .flat_map(|it| &it.actions);
         let all = match self.stack {
@@ -250,6 +252,8 @@ impl TrialTable {
             moments.sort_by_key(|it| std::cmp::Reverse(it.intervals));
         }
         moments.into_iter().for_each(|it| self.add_moment(it));
+        let is_hammered = |it: &&SeenRequest| it.retries >= stack_weights::MANY_RETRIES;
+        (record.requests.iter().filter(is_hammered)).for_each(|it| self.list.note_retries(it));
         record.aimed.iter().for_each(|it| self.list.count_try(*it));
         self.finished.add(record.calm_intervals);
         if self.is_for_stack() {

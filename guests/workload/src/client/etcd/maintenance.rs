@@ -16,7 +16,7 @@ impl EtcdClient {
         action: &str,
         choice: u64,
     ) -> ClientResult<String> {
-        // A status waits while the member restores its store, so only the actions that need one begin with it.
+        // A status waits while the member restores its store, so only actions that need one ask for it.
         match action {
             "compact" => {
                 let kept = [0, 0, 1, 3, 10, 100][choice as usize % 6];

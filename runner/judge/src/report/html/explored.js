@@ -94,7 +94,7 @@ function explorationOf(explored) {
 }
 
 /** The reactions against the classes of faults that interrupt them, and the single faults. */
-function trialsOf({ singles, reactions, requests = {} }) {
+function trialsOf({ singles, reactions, requests = {}, undelayed_retries: retries = {} }) {
   const part = ({ tried, all }) => `${count(tried)} of ${count(all)}`;
   const byRequest = Object.entries(requests).map(([fault, interruptions]) => ({ fault, interruptions }));
   const rows = byRequest.length ? byRequest : reactions;
@@ -113,7 +113,9 @@ function trialsOf({ singles, reactions, requests = {} }) {
     h('h3', {}, 'Single faults, by the roles at which they were tried'),
     h('p', { className: 'chips' }, Object.entries(singles).map(single)),
     h('h3', {}, 'Interruptions, by the moments at which they were tried'),
-    table({ label: 'Interruptions', rows, columns, filtered: true }).element);
+    table({ label: 'Interruptions', rows, columns, filtered: true }).element,
+    Object.entries(retries).map(([request, times]) =>
+      h('p', {}, `${request}: retried ${count(times)} times in a row without a delay, while it got errors`)));
 }
 
 /** Whether a search still finds new code, and how many of its call sites it has tried. */

@@ -126,6 +126,11 @@ pub enum OperationAction {
         handled: bool,
         times: u64,
     },
+    /// Fails a transaction with a conflict.
+    SqlError {
+        connection: ConnectionFilter,
+        deadlock: bool,
+    },
     /// Inverts bytes of a file.
     FileCorrupt {
         target: FaultTarget,
@@ -184,6 +189,10 @@ impl OperationAction {
                 handled: block.bool("handled"),
                 times: block.unsigned("times")?,
             },
+            OperationFaultKind::SqlError => Self::SqlError {
+                connection: connection()?,
+                deadlock: block.bool("deadlock"),
+            },
             OperationFaultKind::FileCorrupt => Self::FileCorrupt {
                 target,
                 path: lower.glob(block, "path", &["/"])?,
@@ -210,6 +219,7 @@ impl OperationAction {
             Self::ConnectionReset { .. } => OperationFaultKind::ConnectionReset,
             Self::ConnectionSplit { .. } => OperationFaultKind::ConnectionSplit,
             Self::HttpError { .. } => OperationFaultKind::HttpError,
+            Self::SqlError { .. } => OperationFaultKind::SqlError,
             Self::FileCorrupt { .. } => OperationFaultKind::FileCorrupt,
             Self::FileTruncate { .. } => OperationFaultKind::FileTruncate,
         }
@@ -228,6 +238,7 @@ impl OperationAction {
             | Self::ConnectionHold { connection }
             | Self::ConnectionSplit { connection, .. }
             | Self::HttpError { connection, .. }
+            | Self::SqlError { connection, .. }
             | Self::ConnectionReset { connection } => &connection.target,
         }
     }

@@ -45,8 +45,8 @@ pub struct Upgrade {
 pub struct DeploymentFaults {
     /// How long it may keep one down or paused.
     pub downtime_ns: u64,
-    /// Whether it may answer their HTTP requests with errors.
-    pub http_errors: bool,
+    /// Whether it may answer their requests with errors.
+    pub error_replies: bool,
     /// The largest step of a date.
     pub clock_step_ns: u64,
     /// Whether it may restart one while another is down, even if the budget allows only one.

@@ -28,7 +28,7 @@ const MAX_DOWNTIME_NS: u64 = 3_600 * SECOND_NS;
 /// The downtime outlasts limits of five minutes. NTP steps a clock that is off by 128 ms or more.
 const DEPLOYMENT: DeploymentFaults = DeploymentFaults {
     downtime_ns: 360 * SECOND_NS,
-    http_errors: true,
+    error_replies: true,
     clock_step_ns: SECOND_NS / 2,
     any_start_order: true,
 };
@@ -117,8 +117,8 @@ impl Lowerer<'_> {
                 .label(block.span_of("downtime"), "out of range");
             self.push(diag.help("write a longer outage as a fault with `restart-after`"));
         }
-        if block.has("http-errors") {
-            promises.http_errors = block.bool("http-errors");
+        if block.has("error-replies") {
+            promises.error_replies = block.bool("error-replies");
         }
         // With a promise of its own, a skew is one of the standard faults.
         promises.clock_step_ns = match block.amount("clock-skew") {

@@ -22,7 +22,7 @@ const OTHER_FAULTS_WITH_STOPS: &str = r#"
     random "1/5s" from="process-kill,process-restart,pause,kill" target="role:service" spare-tests=#true"#;
 
 /// The keys of `tolerates` that limit the default faults of a stack with a check. Any other replaces them.
-const LIMITS: [&str; 4] = ["downtime", "clock-skew", "http-errors", "down"];
+const LIMITS: [&str; 4] = ["downtime", "clock-skew", "error-replies", "down"];
 
 /// The settings that follow those faults.
 const WITHOUT_CHECKS: &str = r#"

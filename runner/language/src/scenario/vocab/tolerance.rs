@@ -57,10 +57,10 @@ pub(crate) static TOLERATES: SectionDef = SectionDef {
         )
         .since(5),
         key(
-            "http-errors",
+            "error-replies",
             ValueType::Bool,
-            "Whether that search may answer the HTTP requests between services with errors. With \
-             `deployment`, it may by default.",
+            "Whether that search may answer the HTTP, gRPC and SQL requests between services with errors. \
+             With `deployment`, it may by default.",
         )
         .since(5),
         key(

@@ -35,10 +35,14 @@ pub enum StackFault {
     LongPause,
     /// A step of the date, and soon one back.
     ClockStep,
+    /// A deadlock or a serialization failure, which rolls the transaction back.
+    Conflict,
+    /// DNS answers after a common timeout.
+    SlowLookup,
 }
 
 impl StackFault {
-    pub(in crate::trials) const ALL: [Self; 13] = [
+    pub(in crate::trials) const ALL: [Self; 15] = [
         Self::LostRequest,
         Self::LostReply,
         Self::LateRequest,
@@ -52,11 +56,15 @@ impl StackFault {
         Self::LongOutage,
         Self::LongPause,
         Self::ClockStep,
+        Self::Conflict,
+        Self::SlowLookup,
     ];
 
     /// The classes of which a node must allow one.
     pub(in crate::trials) fn implied_by(self, plan: &Plan, node: usize) -> &'static [TrialFault] {
-        use OperationFaultKind::{ConnectionHold, ConnectionReset, ConnectionSplit, HttpError};
+        use OperationFaultKind::{
+            CallHold, ConnectionHold, ConnectionReset, ConnectionSplit, HttpError, SqlError,
+        };
         let promises = plan.faults.deployment;
         let is_hit_by = |kind| !plan.is_spared_from(node, FaultKind::Operation(kind));
         let (is_promised, classes): (_, &[_]) = match self {
@@ -68,9 +76,14 @@ impl StackFault {
             }
             Self::SplitMessages => (is_hit_by(ConnectionSplit), &[TrialFault::Isolate]),
             Self::Rejection | Self::FailedReply | Self::Overload => (
-                promises.http_errors && is_hit_by(HttpError),
+                promises.error_replies && is_hit_by(HttpError),
                 &[TrialFault::Isolate],
             ),
+            Self::Conflict => (
+                promises.error_replies && is_hit_by(SqlError),
+                &[TrialFault::Isolate],
+            ),
+            Self::SlowLookup => (is_hit_by(CallHold), &[TrialFault::PAUSE]),
             Self::BriefStop => (
                 TrialFault::KILL.is_permitted(plan, node),
                 &[TrialFault::RESTART],
@@ -103,11 +116,19 @@ impl StackFault {
     /// Whether it hits a request's connection, and so both of its ends.
     pub(in crate::trials) const fn hits_connection(self) -> bool {
         use StackFault::{
-            FailedReply, LateReply, LateRequest, LostReply, LostRequest, Overload, Rejection,
+            Conflict, FailedReply, LateReply, LateRequest, LostReply, LostRequest, Overload,
+            Rejection,
         };
         matches!(
             self,
-            LostRequest | LostReply | LateRequest | LateReply | Rejection | FailedReply | Overload
+            LostRequest
+                | LostReply
+                | LateRequest
+                | LateReply
+                | Rejection
+                | FailedReply
+                | Overload
+                | Conflict
         )
     }
 
@@ -126,6 +147,8 @@ impl StackFault {
             Self::LongOutage => "long outage",
             Self::LongPause => "long pause",
             Self::ClockStep => "step of the date",
+            Self::Conflict => "conflict",
+            Self::SlowLookup => "slow lookup",
         }
     }
 }

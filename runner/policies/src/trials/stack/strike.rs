@@ -12,6 +12,7 @@ use super::StackFault;
 use super::weights::SHORTEST_OUTAGE_S;
 use crate::PolicyContext;
 use crate::released::SEQUENCE;
+use crate::schedule::hold;
 use crate::trials::strike::{Ending, HeldFault, can_hit, longest_ns};
 use crate::trials::{MS, STREAM, TrialAim, TrialFault};
 
@@ -91,6 +92,7 @@ pub(in crate::trials) fn strike(
         }
         (TrialFault::Stack(StackFault::ClockStep), _) => (strike.step_date()?, Ending::Time),
         (TrialFault::Stack(StackFault::SplitMessages), _) => (strike.split()?, Ending::Time),
+        (TrialFault::Stack(StackFault::SlowLookup), _) => (strike.hold_call()?, Ending::Time),
         (TrialFault::Stack(own), _) => strike.hit_request(own)?,
         _ => (strike.stop(strike.cx.plan.stop_grace_ns(node))?, stop),
     };
@@ -169,6 +171,11 @@ impl StackStrike<'_, '_, '_> {
         self.start(self.node, action, Some(length_ns))
     }
 
+    fn hold_call(&mut self) -> Option<u64> {
+        let length_ns = draw_timeout(self.cx.stream(STREAM)).min(self.longest_ns);
+        self.start(self.node, hold(SEQUENCE, length_ns).action, Some(length_ns))
+    }
+
     fn step_date(&mut self) -> Option<u64> {
         let most_ns = self.cx.plan.faults.deployment.clock_step_ns.cast_signed();
         let stream = self.cx.stream(STREAM);
@@ -199,7 +206,9 @@ impl StackStrike<'_, '_, '_> {
     }
 
     fn hit_request(&mut self, fault: StackFault) -> Option<(u64, Ending)> {
-        use StackFault::{FailedReply, LateReply, LateRequest, LostReply, LostRequest, Overload};
+        use StackFault::{
+            Conflict, FailedReply, LateReply, LateRequest, LostReply, LostRequest, Overload,
+        };
         let plan = self.cx.plan;
         let call = self.cx.executor.trapped_call()?;
         let (server, port) = (peer_of(plan, call)?, call.call.port?);
@@ -216,6 +225,10 @@ impl StackStrike<'_, '_, '_> {
         let action = match fault {
             LostRequest | LostReply => OperationAction::ConnectionReset { connection },
             LateRequest | LateReply => OperationAction::ConnectionHold { connection },
+            Conflict => OperationAction::SqlError {
+                connection,
+                deadlock: stream.below(2) == 0,
+            },
             _ => OperationAction::HttpError {
                 connection,
                 status: STATUSES[stream.below(statuses) as usize],

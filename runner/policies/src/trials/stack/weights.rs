@@ -23,6 +23,9 @@ pub const OUTAGE_INSTRUCTIONS: u64 = 3_000_000_000;
 /// That allowance doubles with each so many trials.
 pub const TRIALS_PER_DOUBLING: u32 = 12;
 
+/// A report lists a request that was repeated this often without a delay.
+pub const MANY_RETRIES: u32 = 50;
+
 /// The weight of a fault by itself.
 pub const fn single(fault: F) -> u64 {
     match fault {
@@ -36,8 +39,8 @@ pub const fn single(fault: F) -> u64 {
     }
 }
 
-/// The faults at an HTTP request. The others have all but the first three.
-const AT_REQUESTS: [(F, CallPhase, u64); 12] = [
+/// The faults at requests. The first three are only for HTTP, and the last is only for SQL.
+pub const AT_REQUESTS: [(F, CallPhase, u64); 13] = [
     (F::Stack(S::FailedReply), Before, 12),
     (F::Stack(S::Rejection), Before, 6),
     (F::Stack(S::Overload), Before, 6),
@@ -52,13 +55,16 @@ const AT_REQUESTS: [(F, CallPhase, u64); 12] = [
     (F::KillPeer, Before, 4),
     (F::PAUSE, Before, 4),
     (F::Stack(S::LongPause), Before, 4),
+    (F::Stack(S::Conflict), Before, 12),
 ];
 
 /// The faults that interrupt a moment, each with its point in a call and its weight.
 pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
     match kind {
-        MomentKind::HttpRequest => &AT_REQUESTS,
-        MomentKind::Request | MomentKind::Message => AT_REQUESTS.split_at(3).1,
+        MomentKind::HttpRequest => AT_REQUESTS.split_at(12).0,
+        MomentKind::SqlRequest => AT_REQUESTS.split_at(3).1,
+        MomentKind::Request | MomentKind::Message => AT_REQUESTS.split_at(12).0.split_at(3).1,
+        MomentKind::Lookup => &[(F::Stack(S::SlowLookup), Before, 4)],
         MomentKind::Write | MomentKind::Replace => &[(F::KILL, Before, 4)],
         MomentKind::Sync => &[(F::NODE_KILL, Before, 2), (F::POWER_LOSS, Before, 2)],
         MomentKind::Send

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chaosrun_language::plan::model::MAX_TRIAL_STEPS;
 use chaosrun_policies::trials::weights::{
-    ACTIONS_AT_LINES, CROWDS, MAX_SKIPS, MINOR_TURN_ODDS, PASSING_ODDS, RECURRING_STEPS,
+    CROWDS, MAINTENANCE_STEPS, MAX_SKIPS, MINOR_TURN_ODDS, PASSING_ODDS, RECURRING_STEPS,
     SEQUEL_HALF_LIFE, SINGLE_EIGHTHS, START_DIVISOR, SURGE_EIGHTHS, TAIL_ODDS, WAITING_SIXTHS,
     YIELD,
 };
@@ -141,7 +141,7 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         offers.extend(best_for(rare, rare_count * faults / (turns + waits)));
         offers.extend(best_for(
             self.interruptions(StepPool::Maintenance),
-            ACTIONS_AT_LINES,
+            MAINTENANCE_STEPS,
         ));
         offers
     }

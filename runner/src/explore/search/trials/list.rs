@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chaosrun_outcome::outcome::summary::{ReactionSummary, TrialSummary, TriedCount};
-use chaosrun_policies::trials::{TrialAim, TrialFault, TrialStep};
+use chaosrun_policies::trials::{SeenRequest, TrialAim, TrialFault, TrialStep};
 use serde::{Deserialize, Serialize};
 
 use crate::explore::islands::mix;
@@ -18,6 +18,8 @@ struct TrialEntry {
     request: Option<String>,
     /// How often a finished trial has injected it.
     tries: u32,
+    /// The [retries](SeenRequest::retries) of its request, if there were many.
+    retries: u32,
 }
 
 /// The entries by their keys, which are the same on all islands.
@@ -30,7 +32,7 @@ pub(super) fn key_of(step: TrialStep) -> u64 {
         is_alone: false,
         max_skip: 0,
         aim: match step.aim {
-            TrialAim::Lasting(_) => TrialAim::Leader,
+            TrialAim::Lasting(_) | TrialAim::Replica(_) => TrialAim::Leader,
             aim => aim,
         },
         ..step
@@ -56,6 +58,7 @@ impl TrialList {
             reaction,
             request,
             tries: 0,
+            retries: 0,
         });
     }
 
@@ -68,19 +71,27 @@ impl TrialList {
         entry.and_modify(|it| it.tries = it.tries.saturating_add(1));
     }
 
-    /// The entries that were added or first tried after `earlier`.
+    pub(super) fn note_retries(&mut self, request: &SeenRequest) {
+        for entry in self.0.values_mut() {
+            if entry.request.as_ref() == Some(&request.label) {
+                entry.retries = entry.retries.max(request.retries);
+            }
+        }
+    }
+
+    /// The entries that were added, first tried or first retried after `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
-        let is_tried = |entry: &TrialEntry| entry.tries > 0;
+        let state_of = |entry: &TrialEntry| (entry.tries > 0, entry.retries > 0);
         let changed = (self.0.iter())
-            .filter(|(key, it)| earlier.0.get(key).map(is_tried) != Some(is_tried(it)));
+            .filter(|(key, it)| earlier.0.get(key).map(state_of) != Some(state_of(it)));
         Self(changed.map(|(key, entry)| (*key, entry.clone())).collect())
     }
 
     pub fn merge(&mut self, other: Self) {
         for (key, entry) in other.0 {
-            let tries = entry.tries;
+            let (tries, retries) = (entry.tries, entry.retries);
             let own = self.0.entry(key).or_insert(entry);
-            own.tries = own.tries.max(tries);
+            (own.tries, own.retries) = (own.tries.max(tries), own.retries.max(retries));
         }
     }
 
@@ -118,7 +129,11 @@ impl TrialList {
                 fault: fault.unwrap_or_default(),
                 interruptions,
             });
+        let retried = self.0.values().filter(|it| it.retries > 0);
         Some(TrialSummary {
+            undelayed_retries: retried
+                .filter_map(|it| Some((it.request.clone()?, it.retries)))
+                .collect(),
             singles,
             reactions: reactions.collect(),
             requests,

@@ -190,6 +190,37 @@ impl TrialTable {
         Some(TURNS_NS + 2 * downtime_ns)
     }
 
+    /// Whether a class can slow down a dependency of a starting service. If that then exits, its restart
+    /// policy must start it again.
+    pub(super) fn slows_start(&self, node: usize, fault: TrialFault) -> bool {
+        matches!(
+            fault,
+            TrialFault::Stack(StackFault::LateRequest | StackFault::SlowLookup)
+        ) && self.allows(node, START)
+    }
+
+    /// Whether a step waits for a moment of a service's start.
+    fn is_at_start(&self, step: TrialStep) -> bool {
+        self.moments.values().any(|it| {
+            it.is_in_start
+                && it.moment.node == step.node
+                && matches!(step.aim, TrialAim::Call(site, _) if site == it.moment.id)
+        })
+    }
+
+    /// A step, or in place of a service's first graceful restart, one of each replica in turn.
+    fn rolled_out(&self, step: TrialStep) -> Vec<TrialStep> {
+        let is_deployment = (step.fault, step.aim) == (TrialFault::RESTART, TrialAim::Leader);
+        let aimed = |node: &usize| TrialStep {
+            aim: TrialAim::Replica(*node),
+            ..step
+        };
+        match self.groups.iter().find(|it| it.nodes[0] == step.node) {
+            Some(group) if is_deployment => group.nodes.iter().take(TURNS).map(aimed).collect(),
+            _ => vec![step],
+        }
+    }
+
     /// Whether a stack has enough moments like this new one.
     pub(super) fn is_crowded_out(&self, new: Moment) -> bool {
         let Some(stack) = &self.stack else {
@@ -207,8 +238,10 @@ impl TrialTable {
             .moments
             .values()
             .filter(|it| crowd_of(it.moment) == crowd_of(new));
-        !matches!(new.kind, MomentKind::Request | MomentKind::HttpRequest)
-            && alike.count() >= MAX_UNNAMED_MOMENTS
+        !matches!(
+            new.kind,
+            MomentKind::Request | MomentKind::HttpRequest | MomentKind::SqlRequest
+        ) && alike.count() >= MAX_UNNAMED_MOMENTS
     }
 
     /// The long outages and the starts without a dependency. They wait for the first trial, which shows who
@@ -287,7 +320,7 @@ impl TrialTable {
             add(step, factor, [None; 2]);
         }
         if self.finished.trials == 0 {
-            for &(fault, _, weight) in weights::interruptions(MomentKind::HttpRequest) {
+            for &(fault, _, weight) in &weights::AT_REQUESTS {
                 let group = self.groups.iter().find(|it| it.faults.contains(&fault));
                 if let Some(group) = group.filter(|_| fault != PAUSE) {
                     add(
@@ -346,7 +379,8 @@ impl TrialTable {
         steps.sort_by_cached_key(|it| (!it.is_rare, draws.any()));
         let (mut steps, mut last): (Vec<_>, Vec<_>) = steps
             .into_iter()
-            .partition(|it| weights::restarts(it.fault));
+            .flat_map(|it| self.rolled_out(it))
+            .partition(|it| weights::restarts(it.fault) || self.is_at_start(*it));
         steps.push(TrialStep::new(
             TrialFault::EndOfCrashes,
             self.groups[0].nodes[0],

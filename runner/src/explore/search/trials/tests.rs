@@ -113,6 +113,23 @@ fn a_moment_that_seldom_comes_is_still_interrupted_several_times() {
 }
 
 #[test]
+fn each_action_soon_meets_a_rename_that_seldom_comes() {
+    let mut table = TrialTable::new(&sample_plan(
+        r#"scenario s schema=1 {
+            guest db binary=db
+            node n replicas=3 { guest db; disk data size="1MiB" }
+            workload set client=redis
+            action compact on=n { command compact }
+            action defragment on=n { command defragment }
+            tolerates
+        }"#,
+    ));
+    let mut struck = run(&mut table, 1, (21, 60), |_| 1_000);
+    struck.retain(|it| it.is_maintenance() && matches!(it.aim, TrialAim::Call(RARE_SITE, _)));
+    assert_eq!(distinct(&struck).len(), 2, "{struck:?}");
+}
+
+#[test]
 fn a_system_that_is_slow_to_restart_gets_fewer_crashes() {
     let crashes = |factor: u64| {
         let cost = |fault: TrialFault| {

@@ -141,8 +141,8 @@ fault!(
     "http-error",
     &["target"],
     true,
-    "Answers the next HTTP/1 request that a target sends with [an error](CALLS.md#error-replies), and closes \
-     its connection. `for` limits how long the fault waits for requests and their replies.",
+    "Answers the next HTTP or gRPC request that a target sends with [an error](CALLS.md#error-replies), and \
+     closes its connection. `for` limits how long the fault waits for requests and their replies.",
     [
         TARGET,
         CONNECTION,
@@ -156,6 +156,28 @@ fault!(
             .default("false"),
             key("times", ValueType::Int(1, 1_000), "The number of requests.").default("1"),
         ],
+        LASTING,
+        COMMON
+    ]
+);
+
+fault!(
+    SQL_ERROR,
+    "sql-error",
+    &["target"],
+    true,
+    "Fails the next statement on rows that a target sends to PostgreSQL or MySQL with \
+     [a conflict](CALLS.md#error-replies), and rolls its transaction back. `for` limits how long the fault \
+     waits for a statement.",
+    [
+        TARGET,
+        CONNECTION,
+        &[key(
+            "deadlock",
+            ValueType::Bool,
+            "Whether PostgreSQL reports a deadlock instead of a serialization failure."
+        )
+        .default("false")],
         LASTING,
         COMMON
     ]
@@ -205,5 +227,6 @@ kinds! {
         ConnectionHold = CONNECTION_HOLD, Targeted, "Delivers one connection's data late.", since 4;
         ConnectionSplit = CONNECTION_SPLIT, Targeted, "Delivers messages in parts.", since 5;
         HttpError = HTTP_ERROR, Targeted, "Answers an HTTP request with an error.", since 5;
+        SqlError = SQL_ERROR, Targeted, "Fails a transaction with a conflict.", since 5;
     }
 }

@@ -48,6 +48,7 @@ fn run(
             },
             servers: [server].into(),
             label: format!("request {id}"),
+            retries: 0,
         });
     let seen = |request: SeenRequest| SeenMoment {
         moment: request.moment,
@@ -92,7 +93,7 @@ fn aims_of(fault: TrialFault, trials: &[Vec<TrialStep>]) -> Vec<(usize, TrialAim
 
 #[test]
 fn a_dozen_trials_try_each_fault_at_each_request() {
-    let mut table = table("always", r#"downtime="6m" http-errors=#true"#);
+    let mut table = table("always", r#"downtime="6m" error-replies=#true"#);
     let trials = run(&mut table, 12, &TO_DB, 1_000);
     let summary = table.list.summary(&[]).unwrap();
     assert_eq!(
@@ -114,7 +115,7 @@ fn a_dozen_trials_try_each_fault_at_each_request() {
 
 #[test]
 fn nothing_restarts_a_service_that_may_have_given_up() {
-    let mut table = table("always", r#"downtime="6m" http-errors=#true"#);
+    let mut table = table("always", r#"downtime="6m" error-replies=#true"#);
     let trials = run(&mut table, 24, &TO_DB, 1_000);
     assert_eq!(aims_of(START, &trials), [(APP, TrialAim::Peer(DB)); 2]);
     for steps in &trials {
@@ -159,7 +160,7 @@ fn no_trial_has_a_fault_that_the_stack_need_not_survive() {
     assert_eq!(starts("never", &TO_DB), []);
     assert_eq!(starts("always", &[(APP, DB), (DB, APP)]), []);
     let at_mock = run(
-        &mut table("always", "http-errors=#true"),
+        &mut table("always", "error-replies=#true"),
         12,
         &[(APP, MOCK)],
         1,
@@ -179,4 +180,40 @@ fn no_trial_has_a_fault_that_the_stack_need_not_survive() {
     ] {
         assert_eq!(aims_of(TrialFault::Stack(fault), &trials), []);
     }
+}
+
+#[test]
+fn a_deployment_restarts_each_replica_in_turn() {
+    let mut table = TrialTable::new(&sample_plan(
+        r#"scenario s schema=1 {
+            guest app packages=app { command app }
+            network lan
+            node app replicas=3 { guest app; network lan }
+            check "true" in=app1
+            faults { random rate="1/s" from="partition,process-restart"; quiet "5s" }
+        }"#,
+    ));
+    let restarts = aims_of(TrialFault::RESTART, &run(&mut table, 1, &[], 1));
+    let rollout = [0, 1, 2].map(|node| (0, TrialAim::Replica(node)));
+    assert!(restarts.windows(3).any(|it| it == rollout), "{restarts:?}");
+}
+
+#[test]
+fn a_request_that_is_retried_without_a_delay_is_listed() {
+    let mut table = table("always", "");
+    run(&mut table, 1, &TO_DB, 1);
+    let mut requests = Vec::from_iter(table.stack.as_ref().unwrap().requests.values().cloned());
+    for request in &mut requests {
+        request.retries = 49 + request.moment.id % 2;
+    }
+    let record = TrialRecord {
+        requests,
+        ..TrialRecord::default()
+    };
+    table.finish(&[], &record, &[]);
+    let summary = table.list.summary(&[]).unwrap();
+    assert_eq!(
+        Vec::from_iter(summary.request_lines().skip(3)),
+        ["request 1: retried 50 times in a row without a delay, while it got errors"]
+    );
 }
