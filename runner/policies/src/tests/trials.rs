@@ -121,29 +121,17 @@ fn most_outages_wait_for_the_failover_and_some_end_before_it() {
 }
 
 #[test]
-fn a_pause_ends_with_the_failover_and_often_moves_on_to_another_replica() {
-    let steps = [TrialStep {
-        is_alone: true,
-        ..single(TrialFault::PAUSE)
-    }];
-    let (plan, failover_ns) = (
-        promising("outage=\"3s\"; workload set client=redis"),
-        3_200 * MS,
-    );
-    let trials =
-        Vec::from_iter((0..60).map(|seed| trial(&plan, seed, &steps, serving_from(failover_ns))));
-    let (prompt, others): (Vec<_>, Vec<_>) = (trials.iter())
-        .partition(|it| (failover_ns..failover_ns + 20 * MS).contains(&it.stages[1].0));
-    assert!(2 * prompt.len() > others.len(), "{}", prompt.len());
-    let moves_on = |it: &&&Trial| {
-        let nodes_of = |index: usize| {
-            it.stages
-                .get(index)
-                .map(|(.., fault)| &fault.affected_nodes)
-        };
-        nodes_of(2).is_some() && nodes_of(2) != nodes_of(0)
+fn some_lags_end_with_a_crash_of_all_peers_that_spares_the_member() {
+    let plan = promising("; workload set client=redis");
+    let steps = [TrialFault::Lag(0), TrialFault::KILL].map(single);
+    let ends_so = |seed: &u64| {
+        let trial = trial(&plan, *seed, &steps, serving_from(0));
+        let kills = trial.starts_of("process-kill");
+        let is_peers = kills.len() > 1 && kills[0] == kills[1];
+        assert!(!is_peers || kills.get(2) != Some(&kills[0]), "seed {seed}");
+        is_peers
     };
-    assert!(2 * prompt.iter().filter(moves_on).count() > prompt.len());
+    assert!((8..25).contains(&(0..40).filter(ends_so).count()));
 }
 
 #[test]

@@ -11,8 +11,6 @@ use crate::PolicyContext;
 /// The range of the time for which an outage goes on after a failover. A deposed leader can only mislead
 /// clients during that time.
 const LINGER_NS: (u64, u64) = (20 * MS, 1_000 * MS);
-/// An outage has caused a failover if the first write takes this long.
-const FAILOVER_NS: u64 = 200 * MS;
 /// Writes have stalled if none that began this recently has succeeded.
 const STALL_NS: u64 = 1_000 * MS;
 /// The longest wait for a restart, and then for a recovery, is half the quiet period or this.
@@ -220,7 +218,7 @@ impl Pace {
         }
     }
 
-    /// Times the ends of the outages in which the first write has just succeeded.
+    /// Prolongs the outages in which the first write has just succeeded.
     fn linger(&mut self, cx: &mut PolicyContext<'_, '_>) {
         for strike in &mut self.held {
             if strike.ending == Ending::Failover
@@ -228,11 +226,7 @@ impl Pace {
                 && cx.executor.acknowledgements.has_one_since(strike.began_ns)
             {
                 let linger_ns = log_uniform_over(cx.stream(STREAM), LINGER_NS.0, LINGER_NS.1);
-                // A paused server misleads nobody until it resumes, and then only while its leases last.
-                strike.until_ns = match strike.fault {
-                    TrialFault::PAUSE if cx.now - strike.began_ns >= FAILOVER_NS => cx.now,
-                    _ => strike.until_ns.max(cx.now + linger_ns),
-                };
+                strike.until_ns = strike.until_ns.max(cx.now + linger_ns);
                 self.lingered_ns = strike.began_ns;
             }
         }

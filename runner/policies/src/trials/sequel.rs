@@ -29,28 +29,10 @@ enum SequelCue {
 pub(super) struct PendingSequel {
     fault: TrialFault,
     node: usize,
-    /// Whether it hits the replica that has taken over from that node instead.
-    hits_successor: bool,
+    /// Whether it hits all other replicas instead.
+    hits_peers: bool,
     cue: SequelCue,
     expires_ns: u64,
-}
-
-/// Draws one of the `sequels` that the plan allows after a fault.
-fn draw_possible(
-    strike: &HeldFault,
-    sequels: &[(Sequel, u64)],
-    cx: &mut PolicyContext<'_, '_>,
-) -> Option<Sequel> {
-    let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
-        Sequel::None => true,
-        Sequel::Again | Sequel::Onwards | Sequel::Successor => {
-            weights::single(strike.fault) > 0 && strike.fault.surge_writes().is_none()
-        }
-        Sequel::Action => !cx.plan.faults.actions.is_empty(),
-        Sequel::Same(fault) | Sequel::Other(fault) => fault.is_permitted(cx.plan, strike.node),
-    };
-    let sequels = Vec::from_iter(sequels.iter().copied().filter(is_possible));
-    weights::draw(&sequels, cx.stream(STREAM))
 }
 
 impl TrialPolicy {
@@ -69,10 +51,7 @@ impl TrialPolicy {
             return;
         }
         let sequels = weights::sequels(strike.fault, is_at_file, is_alone);
-        let Some(sequel) = draw_possible(strike, sequels, cx) else {
-            return;
-        };
-        let Some((fault, node)) = self.draw_target(strike, sequel, cx) else {
+        let Some((sequel, fault, node)) = self.draw_target(strike, sequels, cx) else {
             return;
         };
         if fault.is_crash() && !self.draws_crash(node, cx) {
@@ -81,11 +60,7 @@ impl TrialPolicy {
         self.timers
             .cancel(|it| it == TrialTimer::Sequel, cx.executor);
         let (stream, length_ns) = (cx.stream(STREAM), strike.until_ns - strike.began_ns);
-        let hits_successor = sequel == Sequel::Successor;
-        let time = match hits_successor {
-            true => Some(SequelTime::AfterWrite),
-            false => weights::draw(weights::sequel_times(strike.fault), stream),
-        };
+        let time = weights::draw(weights::sequel_times(strike.fault), stream);
         // A node that is down takes no second fault.
         let is_down = strike.ending == Ending::Restart && node == strike.node;
         let cue = match time {
@@ -106,7 +81,7 @@ impl TrialPolicy {
         self.sequel = Some(PendingSequel {
             fault,
             node,
-            hits_successor,
+            hits_peers: matches!(sequel, Sequel::Peers(_)),
             cue,
             expires_ns: strike.until_ns.max(cx.now) + PATIENCE_NS,
         });
@@ -127,18 +102,30 @@ impl TrialPolicy {
     fn draw_target(
         &self,
         strike: &HeldFault,
-        sequel: Sequel,
+        sequels: &[(Sequel, u64)],
         cx: &mut PolicyContext<'_, '_>,
-    ) -> Option<(TrialFault, usize)> {
-        match sequel {
-            Sequel::None => None,
-            Sequel::Same(fault) => Some((fault, strike.node)),
-            Sequel::Other(fault) => Some((fault, self.draw_peer(fault, strike.node, cx)?)),
-            Sequel::Again | Sequel::Successor => Some((strike.fault, strike.node)),
+    ) -> Option<(Sequel, TrialFault, usize)> {
+        let is_possible = |(sequel, _): &(Sequel, u64)| match *sequel {
+            Sequel::None => true,
+            Sequel::Again | Sequel::Onwards => {
+                weights::single(strike.fault) > 0 && strike.fault.surge_writes().is_none()
+            }
+            Sequel::Action => !cx.plan.faults.actions.is_empty(),
+            Sequel::Same(fault) | Sequel::Other(fault) | Sequel::Peers(fault) => {
+                fault.is_permitted(cx.plan, strike.node)
+            }
+        };
+        let sequels = Vec::from_iter(sequels.iter().copied().filter(is_possible));
+        let sequel = weights::draw(&sequels, cx.stream(STREAM))?;
+        let (fault, node) = match sequel {
+            Sequel::None => return None,
+            Sequel::Same(fault) | Sequel::Peers(fault) => (fault, strike.node),
+            Sequel::Other(fault) => (fault, self.draw_peer(fault, strike.node, cx)?),
+            Sequel::Again => (strike.fault, strike.node),
             Sequel::Onwards => {
                 let replicas = Vec::from_iter(replicas_of(cx.plan, strike.node));
                 let next = replicas.iter().find(|node| **node > strike.node);
-                Some((strike.fault, *next.or(replicas.first())?))
+                (strike.fault, *next.or(replicas.first())?)
             }
             Sequel::Action => {
                 let actions = (0..=u8::MAX)
@@ -147,12 +134,13 @@ impl TrialPolicy {
                 let actions =
                     Vec::from_iter(actions.map(|(fault, it)| (fault, weights::action(it.is_rare))));
                 let fault = weights::draw(&actions, cx.stream(STREAM))?;
-                Some((
+                (
                     fault,
                     cx.draw_other(fault, strike.node).unwrap_or(strike.node),
-                ))
+                )
             }
-        }
+        };
+        Some((sequel, fault, node))
     }
 
     /// Sets the timer of the sequel if its cue has come.
@@ -184,11 +172,8 @@ impl TrialPolicy {
         let Some(sequel) = self.sequel.take() else {
             return;
         };
-        let node = match sequel.hits_successor {
-            true => cx.draw_successor(sequel.fault, sequel.node),
-            false => Some(sequel.node),
-        };
-        if let Some(node) = node {
+        let replicas = replicas_of(cx.plan, sequel.node);
+        for node in replicas.filter(|it| (*it != sequel.node) == sequel.hits_peers) {
             self.strike(sequel.fault, node, None, cx);
         }
     }

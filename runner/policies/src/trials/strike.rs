@@ -11,7 +11,6 @@ use chaosrun_language::scenario::vocab::{
     ClockKind, DiskKind, Family, FaultKind, NetworkKind, NodeKind, ProcessKind,
 };
 
-use super::weights::MACHINE_PAUSE_ODDS;
 use super::{MS, STREAM, TrialFault, stack};
 use crate::PolicyContext;
 use crate::released::SEQUENCE;
@@ -98,7 +97,7 @@ pub(super) fn strike(
     // Only a program whose kernel has kept running finds all late input waiting at once when it resumes.
     let is_process_pause = matches!(fault, TrialFault::PAUSE | TrialFault::PausePeer)
         && TrialFault::PROCESS_PAUSE.is_permitted(cx.plan, node)
-        && cx.stream(STREAM).below(MACHINE_PAUSE_ODDS) != 0;
+        && cx.stream(STREAM).below(2) == 0;
     let class = if is_process_pause {
         TrialFault::PROCESS_PAUSE
     } else {

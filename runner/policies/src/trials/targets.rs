@@ -61,13 +61,6 @@ impl PolicyContext<'_, '_> {
         leader.or_else(|| self.draw_node(&peers))
     }
 
-    /// The replica that leads in place of `node`, or any other if none is known to.
-    pub(super) fn draw_successor(&mut self, fault: TrialFault, node: usize) -> Option<usize> {
-        let mut others = TrialStep::new(fault, node, TrialAim::Leader).targets(self.plan);
-        others.retain(|it| *it != node);
-        (self.leader_among(&others)).or_else(|| self.draw_node(&others))
-    }
-
     /// Draws a node with the role that a single fault aims at, or any replica while none leads.
     pub(super) fn draw_in_role(&mut self, step: TrialStep) -> Option<usize> {
         let mut nodes = step.targets(self.plan);

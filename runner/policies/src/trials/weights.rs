@@ -103,8 +103,6 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
 /// How many actions a trial expects to start inside the work on a file. They take no server out, so they come
 /// on top of its other steps.
 pub const MAINTENANCE_STEPS: u64 = 3;
-/// One in this many pauses stops the node's kernel too.
-pub(super) const MACHINE_PAUSE_ODDS: u64 = 4;
 /// One in this many faults at a peer does not take the one with which the node has last exchanged a message.
 pub(super) const OTHER_PEER_ODDS: u64 = 3;
 /// The range of the time for which a recurring step rests, at a routine moment and at a rare one.
@@ -158,11 +156,11 @@ pub(super) enum Sequel {
     Same(F),
     /// This class at another server.
     Other(F),
+    /// This class at all other replicas.
+    Peers(F),
     /// The same class again, at the same node or at another replica.
     Again,
     Onwards,
-    /// The same class at the replica that has taken over, once the first fault has ended.
-    Successor,
     /// Any action at another server.
     Action,
 }
@@ -186,7 +184,7 @@ pub(super) const fn sequels(
     is_at_file: bool,
     is_alone: bool,
 ) -> &'static [(Sequel, u64)] {
-    use Sequel::{Action, Again, None, Onwards, Other, Same, Successor};
+    use Sequel::{Action, Again, None, Onwards, Other, Peers, Same};
     match fault {
         // Only a power loss shows whether data has become durable.
         _ if is_at_file => &[
@@ -196,8 +194,9 @@ pub(super) const fn sequels(
             (Same(F::KILL), 1),
         ],
         F::Wait => &[(None, 1), (Action, 2)],
-        // Most servers keep the writes for a slow member only in memory.
-        F::Lag(_) => &[(None, 5), (Same(F::Blackout), 2), (Other(F::KILL), 1)],
+        // Most servers keep the writes for a slow member only in memory. If only its peers crash, its own
+        // clients see it catch up.
+        F::Lag(_) => &[(None, 4), (Peers(F::KILL), 3), (Same(F::Blackout), 1)],
         // A message does harm once its sender has moved on.
         F::LateMessage => &[
             (None, 4),
@@ -211,8 +210,6 @@ pub(super) const fn sequels(
             (Other(F::Isolate), 1),
             (Same(F::KILL), 1),
         ],
-        // A server that resumes finds old and new input waiting, and takes that in another order each time.
-        F::PAUSE if is_alone => &[(None, 1), (Successor, 2)],
         _ if is_alone => &[],
         _ => &[
             (None, 24),

@@ -163,7 +163,7 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
         offers.collect()
     }
 
-    /// The best interruption of each moment in a pool.
+    /// The best interruptions of each moment in a pool.
     fn interruptions(&self, pool: StepPool) -> Vec<Offer> {
         let crowd_of = |it: &KnownMoment| {
             let is_routine = self.table.is_routine(it);
@@ -174,12 +174,12 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             *crowds.entry(crowd_of(known)).or_default() += 1;
         }
         moments
-            .filter_map(|it| self.interruption(it, crowds[&crowd_of(it)], pool))
+            .flat_map(|it| self.interruptions_of(it, crowds[&crowd_of(it)], pool))
             .collect()
     }
 
-    /// The best interruption of a moment, which is one of a `crowd` of its kind.
-    fn interruption(&self, known: &KnownMoment, crowd: u64, pool: StepPool) -> Option<Offer> {
+    /// The best interruptions of a moment, which is one of a `crowd` of its kind.
+    fn interruptions_of(&self, known: &KnownMoment, crowd: u64, pool: StepPool) -> Vec<Offer> {
         let table = self.table;
         let is_rare = !table.is_routine(known);
         let chance = match is_rare {
@@ -202,19 +202,23 @@ impl<C: Fn(TrialFault) -> u64> Ranking<'_, C> {
             (step.is_rare, step.max_skip) = (is_rare, max_skip);
             self.offer(step, weight, chance, ONE / 4)
         });
-        let best = offers.min_by_key(|it| it.rank)?;
+        let mut offers = Vec::from_iter(offers);
+        offers.sort_by_key(|it| it.rank);
+        // A workload runs two actions on a server at once.
+        offers.truncate(if pool == StepPool::Maintenance { 2 } else { 1 });
         let frequency = table.frequency_of(known);
         // Each moment gets one fault before most get another. The faults that are aimed elsewhere, or not at
         // all, often land near a frequent moment too.
         let factors = [3 * ONE + tries, (ONE * (ONE / 4 + frequency)).isqrt()];
-        Some(Offer {
+        let weighed = |best: Offer| Offer {
             rank: factors
                 .into_iter()
                 .fold(best.rank / ONE, u64::saturating_mul),
             frequency: frequency / ONE,
             is_own_work: table.is_own_work(known),
             ..best
-        })
+        };
+        offers.into_iter().map(weighed).collect()
     }
 }
 
