@@ -127,9 +127,9 @@ fn some_lags_end_with_a_crash_of_all_peers_that_spares_the_member() {
     let ends_so = |seed: &u64| {
         let trial = trial(&plan, *seed, &steps, serving_from(0));
         let kills = trial.starts_of("process-kill");
-        let is_peers = kills.len() > 1 && kills[0] == kills[1];
-        assert!(!is_peers || kills.get(2) != Some(&kills[0]), "seed {seed}");
-        is_peers
+        let together = kills.iter().filter(|it| **it == kills[0]).count();
+        assert!(matches!(together, 0 | 1 | 4), "seed {seed}: {kills:?}");
+        together == 4
     };
     assert!((8..25).contains(&(0..40).filter(ends_so).count()));
 }
