@@ -52,7 +52,7 @@ pub const KDL: FuzzTarget = FuzzTarget {
     name: "kdl",
     run: |input| drop(text::kdl(input)),
     seeds: text::kdl_seeds,
-    max_len: 4096,
+    max_len: 8192,
     test_runs: 200,
 };
 
