@@ -14,6 +14,7 @@ mod guest;
 mod include;
 mod keys;
 mod names;
+mod outside;
 mod placement;
 mod project;
 mod roles;

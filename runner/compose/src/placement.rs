@@ -27,6 +27,8 @@ pub(crate) struct ServicePlacement<'a> {
     owners: BTreeMap<&'a str, &'a str>,
     /// The nodes of each other service.
     nodes: BTreeMap<&'a str, Vec<String>>,
+    /// The guest and node of each outside host.
+    gateways: BTreeMap<String, String>,
 }
 
 /// The state of a dependency that a service waits for, as the scenario language names it.
@@ -64,7 +66,9 @@ impl<'a> ServicePlacement<'a> {
             };
             nodes.insert(name, own);
         }
+        let hosts = suite.outside.hosts.iter();
         let mut placement = Self {
+            gateways: (hosts.map(|it| (it.name.clone(), names.assign(&it.name)))).collect(),
             services,
             guests,
             owners: BTreeMap::new(),
@@ -184,6 +188,10 @@ impl<'a> ServicePlacement<'a> {
     /// The name of a service's guest.
     pub fn guest(&self, service: &str) -> Option<&str> {
         self.guests.get(service).map(String::as_str)
+    }
+
+    pub fn gateway(&self, host: &str) -> &str {
+        &self.gateways[host]
     }
 
     /// The service whose node runs this one.

@@ -102,13 +102,14 @@ impl ServiceRoles {
                     cx.invalid(span, LABEL, &format!("some of `{known}`, with commas"));
                     continue;
                 };
-                let faults = faults.iter().map(|it| ((*it).to_owned(), span));
-                self.spared
-                    .entry(name.to_owned())
-                    .or_default()
-                    .extend(faults);
+                self.spare(name, faults, span);
             }
         }
+    }
+
+    pub fn spare(&mut self, service: &str, faults: &[&str], span: ComposeSpan) {
+        let own = self.spared.entry(service.to_owned()).or_default();
+        own.extend(faults.iter().map(|it| ((*it).to_owned(), span)));
     }
 
     /// The `spared-from` keys of the node of these services.

@@ -48,14 +48,17 @@ pub(crate) fn declare(
     let mut out = Vec::new();
     let mut nodes = Vec::new();
     for (name, service) in services.entries() {
-        out.push(stack.guest(cx, name).with(storage.files(cx, name)));
+        let mut guest = stack.guest(cx, name).with(storage.files(cx, name));
+        suite.outside.add_trust(&mut guest);
+        out.push(guest);
         if placement.owner(name) == name {
-            let mounts = storage.mounts(cx, name);
+            let mut more = storage.mounts(cx, name);
+            more.extend(suite.outside.dependencies(placement, name));
             nodes.extend(
                 stack
                     .nodes(cx, name)
                     .into_iter()
-                    .map(|node| node.with(mounts.clone())),
+                    .map(|node| node.with(more.clone())),
             );
         }
         if suite.unstarted.contains(name) {
@@ -65,6 +68,11 @@ pub(crate) fn declare(
                 placement.nodes(name),
             ));
         }
+    }
+    let used = stack.used_networks.keys();
+    let used = Vec::from_iter(used.map(|it| stack.network_names[it].as_str()));
+    for host in &suite.outside.hosts {
+        nodes.extend(host.declare_gateway(cx, services, placement, &used));
     }
     for (name, first_use) in stack.used_networks {
         let span = project["networks"]

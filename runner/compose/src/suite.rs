@@ -6,11 +6,20 @@ use chaosrun_model::ModelRule;
 
 use crate::context::{ComposeContext, clip, suggest};
 use crate::extension::EXTENSION;
+use crate::outside::{self, OutsideHosts};
 use crate::roles::ServiceRoles;
 use crate::yaml::Yaml;
 use crate::{Declaration, scalars};
 
-const KEYS: [&str; 6] = ["load", "check", "spare", "clients", "jobs", "tolerates"];
+const KEYS: [&str; 7] = [
+    "load",
+    "check",
+    "spare",
+    "clients",
+    "jobs",
+    "outside",
+    "tolerates",
+];
 /// Words in the name of a service that runs tests.
 const TEST_WORDS: &[&str] = &[
     "test", "tests", "tester", "e2e", "sut", "check", "checks", "load", "loadtest",
@@ -22,6 +31,7 @@ pub(crate) struct TestSuite {
     commands: Vec<(String, String)>,
     pub declarations: Vec<Declaration>,
     pub roles: ServiceRoles,
+    pub outside: OutsideHosts,
     /// The services that do not start with the stack.
     pub unstarted: BTreeSet<String>,
 }
@@ -64,6 +74,8 @@ impl TestSuite {
                 suite.add(cx, &project["services"], key, value);
             } else if key == "tolerates" {
                 suite.declarations.extend(promises(cx, value));
+            } else if key == "outside" {
+                suite.outside.add(cx, value);
             } else if KEYS.contains(&key) {
                 suite.roles.add(cx, &project["services"], key, value);
             } else {
@@ -72,6 +84,9 @@ impl TestSuite {
                 let message = format!("`{}` is not a key of `x-chaosrun`", clip(key));
                 cx.error(value.key_span, &message, "unknown key", &help);
             }
+        }
+        for host in &suite.outside.hosts {
+            (suite.roles).spare(&host.service, &outside::SPARED_FROM, host.span);
         }
         suite
     }

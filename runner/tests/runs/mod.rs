@@ -35,6 +35,7 @@ mod maelstrom;
 mod node_setup;
 mod operators;
 mod output_dir;
+mod outside_hosts;
 mod persistent_root;
 mod promises;
 mod recordings;

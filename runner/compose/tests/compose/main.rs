@@ -1,6 +1,7 @@
 //! Tests of the translation through the crate's public interface.
 
 mod oracle;
+mod outside;
 mod problems;
 mod translation;
 
