@@ -294,6 +294,14 @@ fn etcd_hangs_if_it_defragments_while_it_installs_a_snapshot() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn zookeeper_loses_writes_after_a_kill_during_a_catch_up() {
+    let file = scenario("published/zookeeper-4785");
+    sweep(&file, "fixed", "1..1", 0);
+    assert!(sweep(&file, "affected", "1..1", 1).contains("was lost"));
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn hashicorp_raft_installs_one_snapshot_again_and_again() {
     assert_published("hashicorp-raft-697", "Installed remote snapshot");
 }
