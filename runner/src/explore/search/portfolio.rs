@@ -8,6 +8,7 @@ use chaosrun_language::plan::fault::{FaultGenerator, FaultTrigger};
 use chaosrun_language::plan::model::{
     CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
 };
+use chaosrun_language::plan::property::{DeadlineStart, PropertyCheck};
 use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
@@ -174,6 +175,21 @@ fn is_trials_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
         && faults.random.iter().all(lasts)
 }
 
+/// Whether a property needs the faults to end by themselves. A varied environment ends only with the quiet
+/// period, so the deadline would begin at the end of the run.
+fn needs_faults_to_end(plan: &Plan) -> bool {
+    let follows_faults = |check: &PropertyCheck| {
+        matches!(
+            check,
+            PropertyCheck::Eventually { after, .. }
+                | PropertyCheck::Progress { after, .. }
+                | PropertyCheck::Converge { after, .. } if *after == DeadlineStart::LastFault
+        )
+    };
+    plan.faults.quiet_from_ns >= plan.run.duration_ns
+        && plan.properties.iter().any(|it| follows_faults(&it.check))
+}
+
 /// A technique's weight, which is zero if it is not used.
 fn weight_of(
     technique: SearchTechnique,
@@ -220,6 +236,7 @@ fn weight_of(
         {
             0
         }
+        SearchTechnique::Environment if !is_selected && needs_faults_to_end(plan) => 0,
         SearchTechnique::Environment if needs_final_reads(plan) => 4,
         SearchTechnique::Environment => 2 * u64::from(has_faults(plan)),
         SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
@@ -560,6 +577,24 @@ mod tests {
         assert_eq!(shares("transitions"), shares("call-sites"));
         assert_eq!(shares("lag"), shares("dense"));
         assert_ne!(shares("lag"), shares("transitions"));
+    }
+
+    #[test]
+    fn no_environment_outlasts_the_faults_that_a_deadline_follows() {
+        let varies = |quiet: &str, after: &str| {
+            let plan = sample_plan(&format!(
+                r#"scenario s schema=1 {{
+                    guest db binary=db; node n {{ guest db }}
+                    faults {{ at "1s" {{ pause n for="1s" }}; {quiet} }}
+                    properties {{ progress moves within="2s" after={after} }}
+                    run duration="9s"; explore
+                }}"#
+            ));
+            Portfolio::new(&plan, plan.explore.as_ref().unwrap(), &[1], false)
+                .uses(SearchTechnique::Environment)
+        };
+        assert!(!varies("", "last-fault"));
+        assert!(varies(r#"quiet "3s""#, "last-fault") && varies("", "start"));
     }
 
     #[test]
