@@ -9,6 +9,7 @@
 
 mod branch;
 mod corpus;
+mod deadlines;
 mod edges;
 pub(crate) mod exchange;
 pub(crate) mod failures;

@@ -8,7 +8,6 @@ use chaosrun_language::plan::fault::{FaultGenerator, FaultTrigger};
 use chaosrun_language::plan::model::{
     CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
 };
-use chaosrun_language::plan::property::{DeadlineStart, PropertyCheck};
 use chaosrun_language::plan::workload::SYSTEM_NODES;
 use chaosrun_language::scenario::vocab;
 use chaosrun_outcome::outcome::summary::CallSiteSummary;
@@ -21,6 +20,7 @@ use chaosrun_simulator::validation::require;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
+use super::deadlines::needs_faults_to_end;
 use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
@@ -173,21 +173,6 @@ fn is_trials_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
         && can_run(SearchTechnique::Trials, plan)
         && faults.schedule.is_empty()
         && faults.random.iter().all(lasts)
-}
-
-/// Whether a property needs the faults to end by themselves. A varied environment ends only with the quiet
-/// period, so the deadline would begin at the end of the run.
-fn needs_faults_to_end(plan: &Plan) -> bool {
-    let follows_faults = |check: &PropertyCheck| {
-        matches!(
-            check,
-            PropertyCheck::Eventually { after, .. }
-                | PropertyCheck::Progress { after, .. }
-                | PropertyCheck::Converge { after, .. } if *after == DeadlineStart::LastFault
-        )
-    };
-    plan.faults.quiet_from_ns >= plan.run.duration_ns
-        && plan.properties.iter().any(|it| follows_faults(&it.check))
 }
 
 /// A technique's weight, which is zero if it is not used.
