@@ -7,6 +7,7 @@ use async_nats::Subscriber;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use super::link::{MIN_TIMEOUT, NatsLink, NatsResult, only_fatal, optional};
 use crate::wire::PeerIdentity;
@@ -65,13 +66,6 @@ impl CampaignLink {
         config["name"] = name.into();
         config["storage"] = "file".into();
         config["discard"] = "new".into();
-        let exists = async || {
-            optional(
-                self.link
-                    .api(&format!("STREAM.INFO.{name}"), Value::Null)
-                    .await,
-            )
-        };
         let call = format!("STREAM.CREATE.{name}");
         if self.link.client.server_info().cluster.is_some() {
             let mut replicated = config.clone();
@@ -83,9 +77,34 @@ impl CampaignLink {
         }
         match self.link.api(&call, config).await {
             // Another coordinator or another version of the server may have created it.
-            Err(fault) if exists().await?.is_none() => Err(fault),
+            Err(fault) if !self.has_stream(name).await? => Err(fault),
             _ => Ok(()),
         }
+    }
+
+    async fn has_stream(&self, name: &str) -> NatsResult<bool> {
+        let call = format!("STREAM.INFO.{name}");
+        Ok(optional(self.link.api(&call, Value::Null).await)?.is_some())
+    }
+
+    /// Waits until a [removal](Self::remove) that has begun erases the campaign's key, which is its last
+    /// step. The server unlists a stream before it deletes its directory. A stream of the same name that is
+    /// created in between loses its files, and then accepts messages without ever delivering one.
+    async fn await_removal(&self, limit: Duration) -> NatsResult {
+        if self.has_stream(&self.bucket_stream()).await?
+            && self.has_stream(&self.queue_stream()).await?
+        {
+            return Ok(());
+        }
+        let key = self.registry_key();
+        let erased = async {
+            while self.link.read(REGISTRY, &key, 1).await.is_ok() {
+                sleep(limit / 20).await;
+            }
+        };
+        // The key stays if the streams were lost in another way.
+        let _ = timeout(limit, erased).await;
+        Ok(())
     }
 
     async fn delete_stream(&self, name: String) -> NatsResult {
@@ -99,6 +118,7 @@ impl CampaignLink {
 
     /// Creates what is missing. The queue is always new, as a crash can leave consumers ahead of it.
     pub async fn create(&self, identity: &PeerIdentity, lease: Duration) -> NatsResult {
+        self.await_removal(lease.min(MIN_TIMEOUT)).await?;
         self.delete_stream(self.queue_stream()).await?;
         let registry = json!({
             "subjects": ["$KV.chaosrun.>"],
