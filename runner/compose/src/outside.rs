@@ -85,6 +85,13 @@ impl OutsideHosts {
                 cx.invalid(span, "outside", expected);
                 continue;
             };
+            if name.rsplit('.').next() == Some("localhost") {
+                let help =
+                    "let the service call another name, or share a network stack with the mock";
+                let message = "`localhost` can't be an outside host";
+                cx.error(span, message, "always the container itself", help);
+                continue;
+            }
             let target = value.text().and_then(|it| it.rsplit_once(':'));
             let Some((service, Ok(service_port @ 1..))) =
                 target.map(|(service, port)| (service.trim(), port.trim().parse::<u16>()))
@@ -150,6 +157,14 @@ impl OutsideHosts {
     }
 }
 
+/// Whether the other services know a service under the name `host`.
+fn is_known_as((name, service): (&str, &Yaml), host: &str) -> bool {
+    let own = ["container_name", "hostname"].map(|key| service[key].non_empty());
+    let aliases = (service["networks"].entries()).flat_map(|(_, it)| it["aliases"].texts());
+    let mut names = own.into_iter().flatten().chain(aliases).chain([name]);
+    names.any(|it| it.eq_ignore_ascii_case(host))
+}
+
 fn file(path: &str, span: ComposeSpan, content: &str) -> Declaration {
     Declaration::text("file", span, path).with([Declaration::text("content", span, content)])
 }
@@ -164,6 +179,12 @@ impl OutsideHost {
         networks: &[&str],
     ) -> Vec<Declaration> {
         let (span, name) = (self.span, placement.gateway(&self.name));
+        if let Some((other, _)) = (services.entries()).find(|it| is_known_as(*it, &self.name)) {
+            let message = format!("`{}` is a name of the service `{other}`", clip(&self.name));
+            let help = "rename it, or remove the alias: requests must reach the gateway first";
+            cx.error(span, &message, "not outside the stack", help);
+            return Vec::new();
+        }
         let stand_in = match placement.nodes(&self.service) {
             [node] => format!("TCP4:{node}:{},nodelay", self.service_port),
             [] => {

@@ -4,7 +4,7 @@ use crate::{OverlayHost, render};
 
 const SERVICES: &str = "services:
   app: {image: x, environment: {SSL_CERT_FILE: /own.pem}}
-  cache: {image: x}
+  cache: {image: x, networks: {default: {aliases: [Cache.example]}}}
   mock: {image: x, depends_on: [cache]}
   many: {image: x, scale: 2}
 ";
@@ -59,6 +59,10 @@ fn errors_point_at_their_cause() {
         ("{a.example: mock:0}", "mock:0", "SERVICE:PORT"),
         ("{a.example: mokc:80}", "a.example", "did you mean `mock`?"),
         ("{a.example: many:80}", "a.example", "replicas"),
+        ("{mock: mock:80}", "mock", "a name of the service `mock`"),
+        ("{cache.example: mock:80}", "cache.example", "`cache`"),
+        ("{localhost: mock:80}", "localhost", "`localhost` can't"),
+        ("{a.localhost: mock:80}", "a.localhost", "`localhost` can't"),
         ("{a.example/v1: mock:80}", "a.example/v1", "without a path"),
         ("{10.0.0.1: mock:80}", "10.0.0.1", "a host name"),
         ("{'*.example': mock:80}", "'*.example'", "a host name"),
