@@ -393,6 +393,28 @@ fn dns_shuffles_replicas_and_forgets_a_stopped_service() {
 }
 
 #[test]
+#[ignore = "boots two containers"]
+fn a_held_query_delays_one_lookup() {
+    let project = stack(
+        r#"faults { before syscall="send" on="user" port=53 start="1s" { call-hold for="2s" } }
+           run duration="6s""#,
+    );
+    let ask = "while sleep 0.2; do time -f took-%e nslookup -type=a db >/dev/null; done";
+    let image = "image: localhost/chaosrun-probe:1, mem_limit: 256m";
+    let services = format!(
+        "services:\n  db: {{ {image}, command: sleep 99 }}\n  \
+         user: {{ {image}, command: [sh, -c, '{ask}'] }}"
+    );
+    write(&project, "compose.yaml", 0o644, services);
+    let console = run(&project, &[]).exits(PASSED).file("consoles/user.log");
+    let console = String::from_utf8_lossy(&console);
+    let lines = console.lines();
+    let mut seconds = Vec::from_iter(lines.filter_map(|it| it.strip_prefix("took-")?.get(..1)));
+    seconds.dedup();
+    assert_eq!(seconds, ["0", "2", "0"], "{console}");
+}
+
+#[test]
 fn the_faults_of_a_compose_file_wait_for_a_job_that_nothing_marks_as_one() {
     let project = stack("");
     let scenario = r#"scenario "test" schema=1 {
