@@ -177,6 +177,18 @@ fn the_default_faults_outlast_a_limit_of_retries() {
 
 #[test]
 #[ignore = "takes over 10 CPU seconds"]
+fn the_default_faults_let_a_dependency_hang() {
+    // Only timeouts count. `wget` exits with 1 if the queue is down.
+    let count_timeouts = "while [ $((timeouts += 1)) -le 10 ]; do
+        work; [ $? -le 1 ] && timeouts=0; sleep 1; done";
+    let (result, _project) = search_queue(count_timeouts, 0);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("queue was paused for 45 s");
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_default_faults_start_a_service_without_its_dependency() {
     let (result, _project) = search_queue("work || exec sleep 9999", 9_999);
     result.exits(PROPERTY_FAILED).prints("worker was killed");

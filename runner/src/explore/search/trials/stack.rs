@@ -29,7 +29,7 @@ const REPEAT_FACTOR: u64 = 16;
 /// Beside requests with a name, other messages are mostly parts of those or of a login. They get this part
 /// of a weight.
 const UNNAMED_DIVISOR: u64 = 6;
-/// A service that others depend on gets this many times as many long outages.
+/// A service that others depend on gets this many times as many long faults.
 const DEPENDENCY_FACTOR: u64 = 4;
 /// The most calls that a trap lets pass.
 const MAX_SKIP: u64 = 3;
@@ -85,6 +85,10 @@ impl StackTable {
         })
     }
 
+    fn is_dependency(&self, node: usize) -> bool {
+        self.dependencies.iter().any(|(_, peer)| *peer == node)
+    }
+
     pub fn finish(&mut self, steps: &[[u32; 4]], record: &TrialRecord, marks: &[u64]) {
         for request in &record.requests {
             if self.requests.len() < MAX_MOMENTS {
@@ -102,7 +106,7 @@ impl StackTable {
             let step = injected
                 .step
                 .and_then(|it| TrialStep::try_from(*steps.get(it)?).ok());
-            if let Some(step) = step
+            if let Some(step) = step.filter(|it| it.fault == OUTAGE)
                 && let TrialAim::Lasting(seconds @ 1..) = step.aim
             {
                 let rate = span[1].saturating_sub(span[0]) / u64::from(seconds);
@@ -244,9 +248,9 @@ impl TrialTable {
         ) && alike.count() >= MAX_UNNAMED_MOMENTS
     }
 
-    /// The long outages and the starts without a dependency. They wait for the first trial, which shows who
-    /// sends to whom. Services that are alike or send to each other may be members of one cluster, which need
-    /// not survive the loss of two.
+    /// The long outages and pauses, and the starts without a dependency. They wait for the first trial, which
+    /// shows who sends to whom. Services that are alike or send to each other may be members of one cluster,
+    /// which need not survive the loss of two.
     pub(super) fn long_steps(&self) -> Vec<TrialStep> {
         let Some(stack) = self.stack.as_ref().filter(|_| self.finished.trials > 0) else {
             return Vec::new();
@@ -260,6 +264,11 @@ impl TrialTable {
         });
         let starts = starts.map(|&(node, peer)| TrialStep::new(START, node, TrialAim::Peer(peer)));
         let services = self.groups.iter().map(|it| it.nodes[0]);
+        // A dependency that is down refuses at once. Only one that hangs makes every client time out.
+        let pause = TrialAim::Lasting(SHORTEST_OUTAGE_S.min(stack.downtime_s));
+        let pauses = (services.clone())
+            .filter(|node| stack.is_dependency(*node) && self.allows(*node, PAUSE))
+            .map(|node| TrialStep::new(PAUSE, node, pause));
         let outages = services
             .filter(|node| self.allows(*node, OUTAGE))
             .map(|node| {
@@ -270,7 +279,7 @@ impl TrialTable {
                     TrialAim::Lasting(seconds.min(stack.downtime_s)),
                 )
             });
-        starts.chain(outages).collect()
+        starts.chain(outages).chain(pauses).collect()
     }
 
     /// How long a service can be away at the usual cost, going by its own last outage or the costliest one.
@@ -308,11 +317,7 @@ impl TrialTable {
             add(step, weight, [None; 2]);
         }
         for step in self.long_steps() {
-            let is_needed = stack
-                .dependencies
-                .iter()
-                .any(|(_, peer)| *peer == step.node);
-            let factor = if is_needed && step.fault == OUTAGE {
+            let factor = if stack.is_dependency(step.node) && step.fault != START {
                 DEPENDENCY_FACTOR
             } else {
                 1

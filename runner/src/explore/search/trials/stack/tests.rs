@@ -153,6 +153,16 @@ fn outages_grow_as_far_as_they_are_cheap_and_promised() {
 }
 
 #[test]
+fn a_dependency_hangs_once_even_if_long_faults_are_costly() {
+    let pauses = |promises| {
+        let trials = run(&mut table("always", promises), 12, &TO_DB, 200_000_000);
+        aims_of(PAUSE, &trials)
+    };
+    assert_eq!(pauses(r#"downtime="6m""#), [(DB, TrialAim::Lasting(45))]);
+    assert_eq!(pauses(""), []);
+}
+
+#[test]
 fn no_trial_has_a_fault_that_the_stack_need_not_survive() {
     let starts =
         |restart, routes: &[_]| aims_of(START, &run(&mut table(restart, ""), 12, routes, 1));
