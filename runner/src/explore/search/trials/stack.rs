@@ -1,7 +1,8 @@
 //! The steps of a stack's next trial.
 //!
 //! A restart can repair what an earlier fault has broken, such as a consumer that has given up. So a trial
-//! has its restarts first, then a start without a dependency and a long outage, and last the other faults.
+//! has its restarts first, then a start without a dependency and a long outage or pause, and last the other
+//! faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
