@@ -20,6 +20,8 @@ const ROW_GAP_NS: u64 = 200 * MS;
 const DNS_PORT: u16 = 53;
 /// A request that comes again within this time is repeated without a delay.
 const RETRY_GAP_NS: u64 = 50 * MS;
+/// The first words of the requests that change nothing, in HTTP, SQL and the protocol of Redis.
+const READING_VERBS: [&str; 6] = ["GET", "HEAD", "SELECT", "BEGIN", "START", "PING"];
 
 /// What a server is doing at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -135,6 +137,9 @@ pub struct SeenRequest {
     pub label: String,
     /// The most times in a row that it was repeated without a delay, while requests got errors.
     pub retries: u32,
+    /// Whether its method, statement or command is known to change nothing.
+    #[serde(default)]
+    pub only_reads: bool,
 }
 
 impl SeenRequest {
@@ -144,6 +149,7 @@ impl SeenRequest {
             servers: BTreeSet::new(),
             label: String::new(),
             retries: 0,
+            only_reads: false,
         }
     }
 
@@ -265,6 +271,7 @@ impl MomentRecorder {
             let servers = Vec::from_iter(request.servers.iter().map(name_of)).join(" or ");
             let name = (event.request.as_ref()).map_or("other messages", |it| &it.name);
             request.label = format!("{} → {servers}: {name}", name_of(&moment.node));
+            request.only_reads = READING_VERBS.contains(&name.split(' ').next().unwrap_or(name));
         }
     }
 

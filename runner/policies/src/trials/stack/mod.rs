@@ -25,7 +25,7 @@ pub fn has_stack_trials(plan: &Plan) -> bool {
 
 impl TrialPolicy {
     /// Aims a step at one of the requests that this trial has seen. It takes the pair of services, and then
-    /// the request, that has had the fewest such faults.
+    /// the request, that has had the fewest such faults. One that writes comes before one that reads.
     pub(super) fn aim_at_request(
         &mut self,
         step: TrialStep,
@@ -40,19 +40,22 @@ impl TrialPolicy {
         let stream = cx.stream(STREAM);
         let request = requests.min_by_key(|request| {
             let earlier = || {
-                self.aimed
-                    .iter()
-                    .filter(|(it, _)| it.node == request.moment.node)
+                let all = self.aimed.iter();
+                all.filter(|(it, _)| it.node == request.moment.node)
             };
+            let on_route = || earlier().filter(|(_, server)| *server == request.server());
             let aim = TrialAim::Call(request.moment.id, CallPhase::Before);
             let is_alike = |it: &TrialStep| it.fault == step.fault;
+            let aborts_too =
+                |it: &TrialStep| weights::aborts(it.fault) && weights::aborts(step.fault);
             (
                 request.moment.kind == MomentKind::Message,
-                (earlier().filter(|(it, server)| is_alike(it) && *server == request.server()))
-                    .count(),
+                on_route().filter(|(it, _)| aborts_too(it)).count(),
+                on_route().filter(|(it, _)| is_alike(it)).count(),
                 earlier()
                     .filter(|(it, _)| is_alike(it) && it.aim == aim)
                     .count(),
+                request.only_reads,
                 earlier().filter(|(it, _)| it.aim == aim).count(),
                 stream.any(),
             )

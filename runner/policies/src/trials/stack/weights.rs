@@ -9,6 +9,17 @@ use crate::trials::{MomentKind, TrialFault as F};
 
 /// The turns of a trial, apart from its long faults. They cost about twice as much as its check.
 pub const TURNS: usize = 12;
+/// The first trial has these faults at requests, each so often. A class goes to another pair of services each
+/// time, so most pairs get each of three effects: a request that is not made, is overtaken, or is repeated.
+pub const OPENING: [(F, usize); 5] = [
+    (F::KILL, 3),
+    (F::Stack(S::LostRequest), 3),
+    (F::Stack(S::LateRequest), 3),
+    (F::Stack(S::FailedReply), 1),
+    (F::Stack(S::LostReply), 1),
+];
+/// Other faults fill it up to this many turns, if the stack need not survive some of those.
+pub const OPENING_TURNS: usize = 8;
 /// The most steps that lie in wait for rare requests, such as those of a start or of a recovery.
 pub const RARE_STEPS: usize = 2;
 /// A request is rare if it comes in fewer intervals of a trial.
@@ -73,6 +84,11 @@ pub const fn interruptions(kind: MomentKind) -> &'static [(F, CallPhase, u64)] {
         | MomentKind::Flush
         | MomentKind::Line => &[],
     }
+}
+
+/// Whether a fault at a request keeps that from being made, so that the sender's work stays half done.
+pub fn aborts(fault: F) -> bool {
+    matches!(fault, F::KILL | F::Stack(S::LostRequest))
 }
 
 /// Whether programs stop and start again, which can also repair what an earlier fault has broken.

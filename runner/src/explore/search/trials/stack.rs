@@ -5,12 +5,13 @@
 //! faults.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 
 use chaosrun_language::plan::Plan;
 use chaosrun_policies::trials::stack::has_stack_trials;
 use chaosrun_policies::trials::stack::weights::{
-    self, MAX_UNNAMED_MOMENTS, OUTAGE_INSTRUCTIONS, RARE_STEPS, ROUTINE_INTERVALS,
-    SHORTEST_OUTAGE_S, TRIALS_PER_DOUBLING, TURNS,
+    self, MAX_UNNAMED_MOMENTS, OPENING, OPENING_TURNS, OUTAGE_INSTRUCTIONS, RARE_STEPS,
+    ROUTINE_INTERVALS, SHORTEST_OUTAGE_S, TRIALS_PER_DOUBLING, TURNS,
 };
 use chaosrun_policies::trials::{
     MAX_MOMENTS, Moment, MomentKind, SeenRequest, StackFault, TrialAim, TrialFault, TrialRecord,
@@ -294,6 +295,20 @@ impl TrialTable {
         u32::try_from(instructions / (*rate).max(1)).unwrap_or(u32::MAX)
     }
 
+    /// A step that leaves the choice of a request to its trial, if some service allows the class.
+    fn at_any_request(&self, fault: TrialFault) -> Option<TrialStep> {
+        let group = self.groups.iter().find(|it| it.faults.contains(&fault))?;
+        Some(TrialStep::new(fault, group.nodes[0], TrialAim::Request))
+    }
+
+    /// The fixed steps of the first trial.
+    fn opening(&self) -> Vec<TrialStep> {
+        let faults = OPENING
+            .into_iter()
+            .flat_map(|(fault, count)| repeat_n(fault, count));
+        faults.filter_map(|it| self.at_any_request(it)).collect()
+    }
+
     fn stack_offers(
         &self,
         stack: &StackTable,
@@ -327,13 +342,8 @@ impl TrialTable {
         }
         if self.finished.trials == 0 {
             for &(fault, _, weight) in &weights::AT_REQUESTS {
-                let group = self.groups.iter().find(|it| it.faults.contains(&fault));
-                if let Some(group) = group.filter(|_| fault != PAUSE) {
-                    add(
-                        TrialStep::new(fault, group.nodes[0], TrialAim::Request),
-                        weight,
-                        [None; 2],
-                    );
+                if let Some(step) = self.at_any_request(fault).filter(|_| fault != PAUSE) {
+                    add(step, weight, [None; 2]);
                 }
             }
         }
@@ -373,11 +383,19 @@ impl TrialTable {
     ) -> Option<Vec<[u32; 4]>> {
         let stack = self.stack.as_ref()?;
         let pending = Vec::from_iter(pending.flat_map(|it| TrialStep::try_from(*it)));
-        let mut offers = self.stack_offers(stack, &pending, draws);
+        // A single service sends no requests to another.
+        let is_opening = self.finished.trials == 0 && pending.is_empty() && self.groups.len() > 1;
+        let (mut steps, turns) = match is_opening {
+            true => (self.opening(), OPENING_TURNS),
+            false => (Vec::new(), TURNS),
+        };
+        let mut offers = self.stack_offers(stack, &[&pending[..], &steps].concat(), draws);
         let cost_of = self.costs.relative();
         let is_short = |it: &StackOffer| ![START, OUTAGE, PAUSE].contains(&it.step.fault);
-        let mut steps = Vec::new();
-        for (is_rare, count) in [(false, TURNS), (true, RARE_STEPS)] {
+        for (is_rare, count) in [
+            (false, turns.saturating_sub(steps.len())),
+            (true, RARE_STEPS),
+        ] {
             let wanted = |it: &StackOffer| is_short(it) && it.step.is_rare == is_rare;
             steps.extend((0..count).filter_map(|_| offers.take(wanted, &cost_of)));
         }

@@ -49,6 +49,7 @@ fn run(
             servers: [server].into(),
             label: format!("request {id}"),
             retries: 0,
+            only_reads: false,
         });
     let seen = |request: SeenRequest| SeenMoment {
         moment: request.moment,
@@ -94,7 +95,7 @@ fn aims_of(fault: TrialFault, trials: &[Vec<TrialStep>]) -> Vec<(usize, TrialAim
 #[test]
 fn a_dozen_trials_try_each_fault_at_each_request() {
     let mut table = table("always", r#"downtime="6m" error-replies=#true"#);
-    let trials = run(&mut table, 12, &TO_DB, 1_000);
+    run(&mut table, 12, &TO_DB, 1_000);
     let summary = table.list.summary(&[]).unwrap();
     assert_eq!(
         Vec::from_iter(summary.request_lines()),
@@ -104,12 +105,24 @@ fn a_dozen_trials_try_each_fault_at_each_request() {
         summary.singles.values().all(|it| it.tried == it.all),
         "{summary:?}"
     );
+}
+
+#[test]
+fn the_first_trial_aborts_delays_and_repeats_requests_and_the_second_has_other_faults() {
+    let table = table("always", "error-replies=#true");
+    let mut draws = Tape::new(1).stream("test");
+    let first = table.choose_for_stack([].iter(), &mut draws).unwrap();
+    let second = table.choose_for_stack(first.iter(), &mut draws).unwrap();
+    let [first, second] = [first, second]
+        .map(|trial| Vec::from_iter(trial.into_iter().map(|it| TrialStep::try_from(it).unwrap())));
+    for (fault, count) in OPENING {
+        let aims = aims_of(fault, std::slice::from_ref(&first));
+        assert_eq!(aims, vec![(APP, TrialAim::Request); count], "{fault:?}");
+    }
+    let is_other = |it: &&TrialStep| first.iter().all(|earlier| earlier.fault != it.fault);
     assert!(
-        trials[0]
-            .iter()
-            .filter(|it| it.aim == TrialAim::Request)
-            .count()
-            > TURNS / 2
+        second.iter().filter(is_other).count() > TURNS / 2,
+        "{second:?}"
     );
 }
 
