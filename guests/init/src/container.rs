@@ -17,7 +17,7 @@ use chaosrun_protocol::setup::{ContainerSetup, NodeSetup};
 use crate::sys::{self, ExitReason, check};
 use crate::{mounts, report, sidecars};
 
-const CGROUPS: &str = "/sys/fs/cgroup";
+pub const CGROUPS: &str = "/sys/fs/cgroup";
 const CGROUP: &str = "/sys/fs/cgroup/container";
 const OWN_PIDS: &str = "/proc/self/ns/pid";
 

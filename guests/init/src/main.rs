@@ -24,6 +24,7 @@ mod journal;
 mod json_lines;
 mod kcov;
 mod launch;
+mod machine;
 mod memory;
 mod modules;
 mod mounts;
@@ -47,6 +48,8 @@ mod volumes;
 mod write_back;
 
 use std::path::Path;
+
+use chaosrun_protocol::setup::NodeSetup;
 
 fn main() {
     if sys::pid() != 1 {
@@ -82,6 +85,15 @@ fn reason_not_to_start(has_all_files: bool, is_mounted: bool) -> Option<&'static
     } else {
         None
     }
+}
+
+/// Applies the settings that programs expect of a container or of a machine, and then the node's own.
+fn prepare_system(setup: &NodeSetup, node: &str) {
+    match setup.container {
+        Some(_) => container::prepare_node(setup.hostname.as_deref().unwrap_or(node)),
+        None => machine::prepare(node),
+    }
+    container::set_parameters(&setup.sysctls);
 }
 
 fn boot() -> ! {
@@ -141,10 +153,7 @@ fn boot() -> ! {
     if let Some(hostname) = &setup.hostname {
         report::attempt("set the host name", sys::set_hostname(hostname));
     }
-    if setup.container.is_some() {
-        container::prepare_node(setup.hostname.as_ref().unwrap_or(&config.hostname));
-    }
-    container::set_parameters(&setup.sysctls);
+    prepare_system(&setup, &config.hostname);
     tmpfiles::create_all();
     files::write_all(
         &config.files,

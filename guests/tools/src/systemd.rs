@@ -17,8 +17,8 @@ use crate::{NAME, sys};
 mod accounts;
 
 const SYSTEMD: &str = "/usr/lib/systemd/systemd";
-/// The mount point of the node's cgroup hierarchy. It is not `/sys/fs/cgroup`, because the kernel
-/// refuses to mount cgroup2 twice at one path.
+/// The mount point of the node's cgroup hierarchy. It is not `/sys/fs/cgroup`, which becomes
+/// systemd's part of it.
 const CGROUP_ROOT: &str = "/run/chaosrun/groups";
 /// The cgroup that becomes the root of systemd's cgroup namespace.
 const SYSTEMD_CGROUP: &str = "/run/chaosrun/groups/systemd";
@@ -77,6 +77,8 @@ fn start(units: &[&str]) -> io::Result<i32> {
 fn boot() -> i32 {
     let first = || {
         let proc = sys::mount("proc", "/proc");
+        // This is the node's whole hierarchy, and systemd needs only its own part there.
+        let _ = sys::unmount("/sys/fs/cgroup");
         let mounted = proc.and_then(|()| sys::mount("cgroup2", "/sys/fs/cgroup"));
         let error = mounted.err().unwrap_or_else(|| {
             let mut systemd = Command::new(SYSTEMD);
@@ -175,11 +177,10 @@ fn configure(units: &[String]) -> io::Result<()> {
         environment.join(" ")
     );
     write("/run/systemd/system.conf.d/chaosrun.conf", &manager)?;
-    // Without a machine ID, systemd treats every boot as the first and prompts for settings.
+    // A container may lack this file. systemd then treats every boot as the first and prompts for settings.
     let id = "/etc/machine-id";
-    if fs::read_to_string(id).unwrap_or_default().trim().is_empty() {
-        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        write(id, &machine_id(host.trim()))?;
+    if !Path::new(id).exists() {
+        write(id, "")?;
     }
     Ok(())
 }
@@ -207,16 +208,6 @@ fn assignment(name: &str, value: &str) -> String {
     text + "\""
 }
 
-/// A machine-id(5) derived from the host name, so that it is stable across restarts.
-fn machine_id(host: &str) -> String {
-    // FNV-1a.
-    let hash = host.bytes().fold(
-        0x6c62_272e_07bb_0142_62b8_2175_6295_c58d,
-        |hash: u128, byte| (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b),
-    );
-    format!("{hash:032x}\n")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,12 +227,5 @@ mod tests {
     fn values_are_escaped() {
         assert_eq!(assignment("A", "b c"), "\"A=b c\"");
         assert_eq!(assignment("A", "50% \"\\\n"), "\"A=50%% \\\"\\\\\\n\"");
-    }
-
-    #[test]
-    fn each_host_has_its_own_machine_id() {
-        assert_eq!(machine_id("n1"), machine_id("n1"));
-        assert_ne!(machine_id("n1"), machine_id("n2"));
-        assert_eq!(machine_id("").trim().len(), 32);
     }
 }

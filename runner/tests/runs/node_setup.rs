@@ -247,3 +247,24 @@ fn a_program_that_cannot_start_is_reported_with_the_cause() {
     }
     result.has_note("`ruby`");
 }
+
+#[test]
+#[ignore = "merge: takes seconds"]
+fn a_machine_has_cgroups_and_an_id_that_outlasts_a_reboot() {
+    let guest = r#"command "sh" "-c" "echo seen $(cat /etc/machine-id) \
+        $(grep -ow memory /sys/fs/cgroup/cgroup.controllers); chaosrun-guest ready; sleep 100""#;
+    let rest = r#"node "a" { guest "g"; }; node "b" { guest "g"; }
+        node "c" { guest "g"; file "/etc/machine-id" content="given" }
+        faults { at "10ms" { power-loss "a" restart-after="10ms"; }; }
+        run duration="3s""#;
+    let (_project, result) = run(&scenario(guest, rest), &[]);
+    let [a, b, c] = ["a", "b", "c"].map(|node| seen(result.exits(PASSED), node));
+    let id = a[0].strip_suffix(" memory").unwrap();
+    assert!(
+        id.len() == 32 && u128::from_str_radix(id, 16).is_ok(),
+        "{id}"
+    );
+    assert_eq!(a[1], a[0]);
+    assert_ne!(b[0], a[0]);
+    assert_eq!(c, ["given memory"]);
+}

@@ -204,6 +204,8 @@ rules! {
         LoadBackoff,
         /// Nodes with disks load the module `crc32c_intel` if their kernel has it, as udev would.
         HardwareChecksums,
+        /// Debian's kernels skip the self-tests of their cryptographic algorithms.
+        NoCryptoSelfTests,
     }
 }
 
@@ -306,6 +308,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
          scans. It reads only the listeners among a node's sockets. A workload sends its \
          [load in bursts](design/search.md#load-in-bursts) at other times, and reads recently acknowledged \
          keys at every server.",
+    ),
+    (
+        5,
+        "Nodes that are not containers have cgroup2 and a machine ID.",
     ),
     (5, "DNS answers have Docker's TTL and size limit."),
     (

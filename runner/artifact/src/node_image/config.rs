@@ -24,6 +24,9 @@ const NO_TX_INTERRUPTS: &str = "virtio_net.napi_tx=0";
 /// accounting on every context switch. `tiny` is built without them.
 const DEBIAN_PARAMETERS: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
 
+/// Debian 13's kernel would spend over half a second of each boot on these tests.
+const NO_CRYPTO_SELF_TESTS: &str = "cryptomgr.notests=1";
+
 /// How released machine models report each core dump to the `no-crash` property.
 const REPORT_CORE_DUMPS: &str =
     "sysctl.kernel.core_pattern=\"|/usr/bin/chaosrun-guest core-dump %s %e\"";
@@ -46,6 +49,9 @@ pub(super) fn cmdline(plan: &Plan, node: &NodeSpec) -> String {
     }
     if node.kernel.name == KernelName::Debian {
         words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
+        if plan.has(ModelRule::NoCryptoSelfTests) {
+            words.push(NO_CRYPTO_SELF_TESTS.to_owned());
+        }
         if plan.has_service_checks()
             && !node.runs_suite
             && plan.has(ModelRule::SeparateGuestTool)

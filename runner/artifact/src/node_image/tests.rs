@@ -136,7 +136,7 @@ fn a_node_has_its_programs_files_and_configuration() {
     let mut debian = compiled.plan.nodes[1].clone();
     debian.kernel.name = KernelName::Debian;
     let line = config::cmdline(&compiled.plan, &debian);
-    let words = " mitigations=off init_on_alloc=0 psi=0 nokaslr quiet";
+    let words = " mitigations=off init_on_alloc=0 psi=0 cryptomgr.notests=1 nokaslr quiet";
     assert!(line.ends_with(words), "{line}");
     let entries = entries(&image.initrd);
     assert!(content(&entries, "init") == crate::guest::INIT);

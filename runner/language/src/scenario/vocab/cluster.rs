@@ -367,7 +367,7 @@ const MACHINE: &[KeyDef] = &[
         "cmdline",
         ValueType::Text,
         "Parameters to append to the kernel command line. They override the defaults, which \
-         for `debian` include `mitigations=off init_on_alloc=0 psi=0`.",
+         for `debian` include `mitigations=off init_on_alloc=0 psi=0 cryptomgr.notests=1`.",
     )
     .many(),
     key(
