@@ -65,6 +65,16 @@ pub enum CampaignEvent<'a> {
         progress: RunProgress,
         /// Host time since it started.
         elapsed: Duration,
+        /// During its start-up, the nodes that are not ready, with their last console lines.
+        unready: &'a str,
+    },
+    /// A node has written a line to its console, in the first run of a batch or in the start-up of a search.
+    #[non_exhaustive]
+    Console {
+        /// The node's name.
+        node: &'a str,
+        /// The line, without its end.
+        line: &'a str,
     },
     /// A run has ended. Verdicts of `sometimes` properties are provisional until all seeds have run.
     #[non_exhaustive]

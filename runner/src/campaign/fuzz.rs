@@ -112,7 +112,7 @@ pub fn serve_job(
         ..host
     };
     let branches = || -> FuzzResult<_> {
-        Ok(BranchExecutor::new(spec, None, 1, u64::MAX, stop)?.or(Err("never ready"))?)
+        Ok(BranchExecutor::new(spec, 1, u64::MAX, stop)?.or(Err("never ready"))?)
     };
     let bytes = packed(request)?;
     Ok(match setup.kind {

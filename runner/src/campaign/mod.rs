@@ -46,6 +46,7 @@ mod json_file;
 pub(crate) mod kept_scenario;
 mod known;
 mod known_retry;
+mod live_nodes;
 mod load;
 mod merge;
 mod minimize;

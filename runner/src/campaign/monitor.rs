@@ -9,14 +9,15 @@ use chaosrun_checkers::property::CheckResult;
 use chaosrun_language::plan::Plan;
 use chaosrun_outcome::outcome::model::HostTiming;
 use chaosrun_simulator::executor::{BatchObserver, TaskError};
-use chaosrun_simulator::run::{RunObserver, RunOutcome, RunProgress};
+use chaosrun_simulator::run::{NodeOutput, RunObserver, RunOutcome, RunProgress};
 
 use super::clock;
 use super::context::Campaign;
 use super::event::CampaignEvent;
+use super::live_nodes::LiveNodes;
 
 /// The minimum interval between two progress events, and two checks of the wall limit, in one run.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a batch is supervised.
 #[derive(Default)]
@@ -31,41 +32,49 @@ pub(super) struct MonitorOptions<'a> {
     pub until_ns: Option<u64>,
     /// Start no more runs after this.
     pub deadline: Option<clock::Deadline>,
-    /// Called with the index of each run before it starts.
-    pub prepare: Option<&'a (dyn Fn(usize) + Sync)>,
+    pub prepare: Option<RunPreparation<'a>>,
+    /// Says whether the run with an index has become unnecessary.
+    pub is_unwanted: Option<&'a (dyn Fn(usize) -> bool + Sync)>,
 }
+
+/// Called with the index and the nodes of each run before it starts.
+pub(super) type RunPreparation<'a> = &'a (dyn Fn(usize, &mut LiveNodes<'_>) + Sync);
 
 /// The [`BatchObserver`] of sweeps, replays and determinism checks.
 pub(super) struct BatchMonitor<'a> {
     campaign: &'a Campaign,
+    plan: &'a Plan,
     cancel: &'a AtomicBool,
     options: MonitorOptions<'a>,
     wall_limit: Duration,
-    timers: Vec<Mutex<RunTimer>>,
+    runs: Vec<Mutex<RunState<'a>>>,
 }
 
 #[derive(Default)]
-struct RunTimer {
+struct RunState<'a> {
     started: Option<Instant>,
     /// When the last progress event was due, measured from `started`.
     last_event: Duration,
     timing: HostTiming,
+    /// Set while it runs.
+    nodes: Option<LiveNodes<'a>>,
 }
 
 impl<'a> BatchMonitor<'a> {
     /// Announces a batch that has one run of `plan` for each entry of `seeds`.
     pub fn start(
         campaign: &'a Campaign,
-        plan: &Plan,
+        plan: &'a Plan,
         seeds: &[u64],
         options: MonitorOptions<'a>,
     ) -> Self {
         let monitor = Self {
             campaign,
+            plan,
             cancel: campaign.start_running(),
             options,
             wall_limit: Duration::from_nanos(plan.run.wall_limit_ns),
-            timers: seeds.iter().map(|_| Mutex::default()).collect(),
+            runs: seeds.iter().map(|_| Mutex::default()).collect(),
         };
         monitor.emit(CampaignEvent::BatchStarted { plan, seeds });
         monitor
@@ -74,8 +83,8 @@ impl<'a> BatchMonitor<'a> {
     /// Announces the end of the batch, and returns the host time of each run.
     pub fn finish(self) -> Vec<HostTiming> {
         self.emit(CampaignEvent::BatchFinished);
-        (0..self.timers.len())
-            .map(|run| self.timer(run).timing)
+        (0..self.runs.len())
+            .map(|run| self.state(run).timing)
             .collect()
     }
 
@@ -85,8 +94,8 @@ impl<'a> BatchMonitor<'a> {
         }
     }
 
-    fn timer(&self, run: usize) -> MutexGuard<'_, RunTimer> {
-        self.timers[run]
+    fn state(&self, run: usize) -> MutexGuard<'_, RunState<'a>> {
+        self.runs[run]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -98,14 +107,16 @@ impl<'a> BatchMonitor<'a> {
 
 impl BatchObserver for BatchMonitor<'_> {
     fn begin(&self, run: usize) {
+        let mut nodes = LiveNodes::new(self.campaign, self.plan, run == 0 && !self.options.quiet);
         if let Some(prepare) = self.options.prepare {
-            prepare(run);
+            prepare(run, &mut nodes);
         }
         self.emit(CampaignEvent::RunStarted { run });
-        let mut timer = self.timer(run);
-        timer.started = Some(clock::now());
-        timer.last_event = Duration::ZERO;
-        timer.timing.started_unix_ms = clock::unix_ms();
+        let mut state = self.state(run);
+        state.nodes = Some(nodes).filter(|_| !self.options.quiet);
+        state.started = Some(clock::now());
+        state.last_event = Duration::ZERO;
+        state.timing.started_unix_ms = clock::unix_ms();
     }
 
     fn progress(&self, run: usize, progress: RunProgress) -> Option<String> {
@@ -119,13 +130,18 @@ impl BatchObserver for BatchMonitor<'_> {
         if self.is_cancelled() {
             return Some("interrupted".to_owned());
         }
-        let mut timer = self.timer(run);
-        let elapsed = timer.started?.elapsed();
-        if elapsed < timer.last_event + PROGRESS_INTERVAL {
+        if self.options.is_unwanted.is_some_and(|it| it(run)) {
+            return Some("it is not needed".to_owned());
+        }
+        let mut state = self.state(run);
+        let elapsed = state.started?.elapsed();
+        if elapsed < state.last_event + PROGRESS_INTERVAL {
             return None;
         }
-        timer.last_event = elapsed;
-        drop(timer);
+        state.last_event = elapsed;
+        state.nodes.iter_mut().for_each(LiveNodes::flush);
+        let unready = state.nodes.as_ref().map(LiveNodes::describe_unready);
+        drop(state);
         if elapsed > self.wall_limit {
             return Some("its `wall-limit` was reached".to_owned());
         }
@@ -133,17 +149,28 @@ impl BatchObserver for BatchMonitor<'_> {
             run,
             progress,
             elapsed,
+            unready: &unready.unwrap_or_default(),
         });
         None
     }
 
+    fn output(&self, run: usize, output: NodeOutput) {
+        if let Some(nodes) = &mut self.state(run).nodes {
+            nodes.hear(output);
+        }
+    }
+
     fn end(&self, run: usize, outcome: &Result<RunOutcome, TaskError>) -> bool {
-        let mut timer = self.timer(run);
-        let elapsed = timer
+        let mut state = self.state(run);
+        let elapsed = state
             .started
             .map_or(Duration::ZERO, |started| started.elapsed());
-        timer.timing.duration_ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        drop(timer);
+        state.timing.duration_ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        // A run that has no outcome leaves no other consoles.
+        if let Some(mut nodes) = state.nodes.take().filter(|_| outcome.is_err()) {
+            nodes.flush();
+        }
+        drop(state);
         self.emit(CampaignEvent::RunFinished { run, outcome });
         !self.is_cancelled()
             && !self

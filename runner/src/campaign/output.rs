@@ -9,7 +9,7 @@ mod manifest;
 mod run_files;
 
 pub(crate) use manifest::OutputManifest;
-pub(crate) use run_files::{WrittenFiles, capture_names};
+pub(crate) use run_files::{WrittenFiles, capture_names, console_name};
 
 use std::collections::BTreeSet;
 use std::fs;

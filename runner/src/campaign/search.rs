@@ -9,6 +9,7 @@ mod evidence;
 mod islands;
 mod reporter;
 mod session;
+mod start;
 
 use chaosrun_language::plan::default_explore;
 use chaosrun_language::plan::model::{
@@ -17,6 +18,7 @@ use chaosrun_language::plan::model::{
 use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_simulator::executor::TaskError;
 use chaosrun_simulator::host_memory::monitor::is_shortage;
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -236,7 +238,7 @@ pub(super) fn run(
     let SessionEnd {
         search,
         reason,
-        stopped_start,
+        unready_start,
     } = session.run(strategies)?;
     // Read before minimizing, whose cancellation does not make the search itself incomplete.
     let was_cancelled = campaign.is_cancelled();
@@ -254,8 +256,8 @@ pub(super) fn run(
         |report: &mut RunReport| sweep.known.is_some_and(|known| known.is_suppressed(report));
     let suppressed: Vec<RunReport> = reports.extract_if(.., is_suppressed).collect();
     if reports.is_empty() {
-        reports = match stopped_start.filter(|_| was_cancelled && search.is_none()) {
-            Some(outcome) => vec![sweep.report_stopped_start(*outcome)?],
+        reports = match unready_start.filter(|it| is_reportable(it, sweep) && search.is_none()) {
+            Some(outcome) => vec![sweep.report_unready_start(*outcome)?],
             None => own_reports(sweep, search.as_ref(), was_cancelled)?,
         };
     }
@@ -297,6 +299,15 @@ pub(super) fn run(
         unwritten,
         evidence,
     })
+}
+
+/// Whether a start that did not make the cluster ready can stand for the scenario's own run. That would go on
+/// after the search's time is up, and past a failure that a findings store suppresses.
+fn is_reportable(start: &RunOutcome, sweep: &Sweep<'_>) -> bool {
+    match start.end {
+        RunEndReason::Stopped(_) => sweep.campaign.is_cancelled(),
+        _ => sweep.known.is_none(),
+    }
 }
 
 /// Readies the output directory for a search, and returns the directories of its findings.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use chaosrun_artifact::node_image::NodeImage;
 use chaosrun_checkers::property::{CheckResult, ReachabilityTally};
@@ -29,6 +30,7 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::host::host_counter_reader;
 use super::known::KnownFindings;
+use super::live_nodes::LiveNodes;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
 use super::remote::Dispatcher;
@@ -43,6 +45,9 @@ use super::{recompile, repeats};
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
 use crate::recording::command::seed_command;
 use crate::recording::{Recording, RunInputs, SnapshotFile};
+
+/// Why a start that has failed gets no determinism check.
+const NEVER_READY: &str = "the cluster did not become ready";
 
 /// Everything needed to run one scenario with a list of seeds and write the results.
 #[derive(Clone)]
@@ -112,6 +117,18 @@ struct SeedRun {
     replay_task: Option<usize>,
 }
 
+impl SeedRun {
+    /// The requests of its tasks, in order. A repeat captures no packets.
+    fn requests(&self) -> impl Iterator<Item = RunRequest> {
+        let request = |capture_dir| RunRequest {
+            capture_dir,
+            ..RunRequest::new(self.tape.clone())
+        };
+        let repeat = self.replay_task.map(|_| request(None));
+        std::iter::once(request(Some(self.dir.clone()))).chain(repeat)
+    }
+}
+
 /// The part of a finished run that its report needs.
 struct FinishedRun {
     outcome: Result<RunOutcome, TaskError>,
@@ -136,15 +153,7 @@ impl Sweep<'_> {
     pub fn reports(&self) -> Result<Vec<RunReport>, CampaignError> {
         let plan = &self.selected.compiled.plan;
         let (runs, task_runs) = self.runs()?;
-        let mut requests = Vec::new();
-        for run in &runs {
-            let request = |capture_dir| RunRequest {
-                capture_dir,
-                ..RunRequest::new(run.tape.clone())
-            };
-            requests.push(request(Some(run.dir.clone())));
-            requests.extend(run.replay_task.map(|_| request(None)));
-        }
+        let requests = Vec::from_iter(runs.iter().flat_map(SeedRun::requests));
         if requests.is_empty() {
             return Ok(Vec::new());
         }
@@ -156,7 +165,14 @@ impl Sweep<'_> {
         let run_of = |task: usize| task_runs.get(task).and_then(|run| runs.get((*run)?));
         // Directories are created when a run starts, so that skipped seeds leave none. An error
         // here recurs, and is reported, when the run's files are written.
-        let prepare = |task| drop(run_of(task).map(|run| self.claim_captures(run)));
+        let prepare = |task, nodes: &mut LiveNodes<'_>| {
+            if let Some(run) = run_of(task) {
+                let _ = self.in_run_dir(run, |dir| nodes.write_to(dir));
+                let _ = self.claim_captures(run);
+            }
+        };
+        // A start that has failed is not repeated.
+        let unwanted = Vec::from_iter(requests.iter().map(|_| AtomicBool::new(false)));
         let pairs = ReplayPairs::default();
         let reduce = |task: usize, outcome: Result<RunOutcome, TaskError>| {
             let run = run_of(task);
@@ -165,6 +181,9 @@ impl Sweep<'_> {
             {
                 // A repeat is the task directly after its original run.
                 pairs.add(task - usize::from(run.is_none()), &outcome.chain);
+            }
+            if let Some(repeat) = run.and_then(|run| run.replay_task) {
+                unwanted[repeat].store(outcome.as_ref().is_ok_and(has_failed_to_start), Relaxed);
             }
             let finished = self.finish_run(run, outcome);
             if let (Some(live_log), Some(run)) = (&live_log, run) {
@@ -179,6 +198,7 @@ impl Sweep<'_> {
             until_ns: None,
             deadline: self.limits_seeds.then_some(self.deadline),
             prepare: Some(&prepare),
+            is_unwanted: Some(&|task| unwanted[task].load(Relaxed)),
         };
         let seeds: Vec<u64> = requests.iter().map(|request| request.tape.seed()).collect();
         let monitor = BatchMonitor::start(self.campaign, plan, &seeds, options);
@@ -211,24 +231,15 @@ impl Sweep<'_> {
         Ok(reports)
     }
 
-    /// Writes the files of a search's start that was stopped before the cluster was ready, and returns its
-    /// report.
-    pub fn report_stopped_start(&self, outcome: RunOutcome) -> Result<RunReport, CampaignError> {
-        // That start has captured no packets for the report.
-        let mut selected = self.selected.clone();
-        let networks = &mut selected.compiled.plan.networks;
-        networks.iter_mut().for_each(|network| network.pcap = false);
+    /// Writes the files of a search's start that did not make the cluster ready, and returns its report.
+    pub fn report_unready_start(&self, outcome: RunOutcome) -> Result<RunReport, CampaignError> {
         let sweep = Sweep {
             seeds: vec![self.seeds[0]],
             ..self.clone()
         };
         let run = &sweep.runs()?.0[0];
-        let finished = Sweep {
-            selected: &selected,
-            ..sweep.clone()
-        }
-        .finish_run(Some(run), Ok(outcome));
-        let replay = Err("the run did not end".to_owned());
+        let finished = sweep.finish_run(Some(run), Ok(outcome));
+        let replay = Err(NEVER_READY.to_owned());
         Ok(sweep.report(run, finished, replay, HostTiming::default()))
     }
 
@@ -354,7 +365,8 @@ impl Sweep<'_> {
         })
     }
 
-    /// Adds a run's packet capture files to the manifest.
+    /// Adds a run's packet capture files to the manifest. Opening its directory again before the run has
+    /// created them would undo that.
     fn claim_captures(&self, run: &SeedRun) -> Result<(), OutputError> {
         let mut names = capture_names(&self.selected.compiled.plan);
         self.in_run_dir(run, |out_dir| {
@@ -595,6 +607,10 @@ impl Sweep<'_> {
     }
 }
 
+fn has_failed_to_start(outcome: &RunOutcome) -> bool {
+    outcome.ready_ns.is_none() && !matches!(outcome.end, RunEndReason::Stopped(_))
+}
+
 /// Takes out the properties that no run has reached so far.
 fn take_unreached(outcome: &mut RunOutcome, decider: &str) -> Vec<SkippedProperty> {
     let unreached = outcome.results.extract_if(.., |result| {
@@ -622,6 +638,9 @@ fn replay_result(
             "`{}` reads the host's clock; on KVM, only `tiny-kvm` repeats",
             node.name
         ));
+    }
+    if first.as_ref().is_ok_and(has_failed_to_start) {
+        return Err(NEVER_READY.to_owned());
     }
     let Some(second) = second else {
         return Err("determinism check skipped (use `--check-determinism all`)".to_owned());

@@ -22,6 +22,7 @@ use super::dashboard::BoundDashboards;
 use super::diagnostics::MessageArgs;
 use super::progress::{say, show};
 use super::searching::SearchDisplay;
+use super::stdio::masked_in_runs;
 use super::{Exit, interrupt, print};
 use crate::campaign::{Campaign, CampaignEvent, CampaignOptions};
 
@@ -30,17 +31,29 @@ const BAR_STEPS: u64 = 1000;
 /// The most runs that get a bar at once, so that the total stays on the screen.
 const MAX_BARS: usize = 16;
 
-/// Creates a campaign that prints diagnostics in the default format and starts no dashboard.
-pub(super) fn create(options: CampaignOptions, sandbox: SandboxArgs) -> Campaign {
-    create_with(options, sandbox, MessageArgs::default(), None)
+/// What a command shows of its runs, apart from their progress.
+#[derive(Default, Clone, Copy)]
+pub(super) struct LiveDisplays {
+    /// The value of `--dashboard`.
+    pub dashboard: Option<Option<SocketAddr>>,
+    pub follows_consoles: bool,
 }
 
-/// Creates a campaign. `dashboard` is the value of `--dashboard`.
+/// Creates a campaign that prints diagnostics in the default format and starts no dashboard.
+pub(super) fn create(options: CampaignOptions, sandbox: SandboxArgs) -> Campaign {
+    create_with(
+        options,
+        sandbox,
+        MessageArgs::default(),
+        LiveDisplays::default(),
+    )
+}
+
 pub(super) fn create_with(
     options: CampaignOptions,
     sandbox: SandboxArgs,
     messages: MessageArgs,
-    dashboard: Option<Option<SocketAddr>>,
+    displays: LiveDisplays,
 ) -> Campaign {
     let options = CampaignOptions {
         artifact_progress: ArtifactProgress::detect(),
@@ -51,7 +64,7 @@ pub(super) fn create_with(
     };
     let printer = EventPrinter {
         messages,
-        dashboard,
+        displays,
         servers: BoundDashboards::default(),
         batch: Mutex::default(),
         search: SearchDisplay::default(),
@@ -67,7 +80,7 @@ pub(super) fn create_with(
 
 struct EventPrinter {
     messages: MessageArgs,
-    dashboard: Option<Option<SocketAddr>>,
+    displays: LiveDisplays,
     servers: BoundDashboards,
     batch: Mutex<Option<BatchDisplay>>,
     search: SearchDisplay,
@@ -83,7 +96,7 @@ impl EventPrinter {
             CampaignEvent::Preparing => interrupt::install(),
             CampaignEvent::Prepared { dirs } => {
                 super::costs::end_preparation();
-                if let Some(address) = self.dashboard {
+                if let Some(address) = self.displays.dashboard {
                     self.servers.bind(dirs, address);
                 }
             }
@@ -94,7 +107,7 @@ impl EventPrinter {
                 dir,
                 seeds,
                 is_search,
-            } => match self.dashboard {
+            } => match self.displays.dashboard {
                 Some(_) if is_search || seeds.len() > 1 => self.servers.spawn(dir),
                 Some(_) => say(&format!(
                     "chaosrun: no dashboard for {}, which is a single run; see its report when it ends",
@@ -110,9 +123,16 @@ impl EventPrinter {
                 run,
                 progress,
                 elapsed,
+                unready,
             } => {
-                with_batch(&|batch| batch.advance(run, &progress, elapsed));
+                with_batch(&|batch| batch.advance(run, &progress, elapsed, unready));
             }
+            CampaignEvent::Console { node, line } if self.displays.follows_consoles => {
+                // A secret must be masked before the line is cut.
+                let line = short_line(&masked_in_runs(line));
+                say(&format!("{node} | {line}"));
+            }
+            CampaignEvent::Console { .. } => {}
             CampaignEvent::RunFinished { run, outcome } => {
                 with_batch(&|batch| batch.finish(run, outcome))
             }
@@ -195,13 +215,17 @@ impl BatchDisplay {
             Some(total) => screen.insert_before(total, bar),
             None => screen.add(bar),
         };
-        bar.set_style(style("{prefix:24} [{bar:30}] {msg}").progress_chars("=> "));
+        bar.set_style(style("{prefix:24} [{bar:30}] {wide_msg}").progress_chars("=> "));
         bar.set_prefix(self.label(run));
         bar.set_message("booting");
         self.bars.insert(run, bar);
     }
 
-    fn advance(&self, run: usize, progress: &RunProgress, elapsed: Duration) {
+    fn advance(&self, run: usize, progress: &RunProgress, elapsed: Duration, unready: &str) {
+        let mut start_status = format!("at {} s", seconds_millis(progress.now_ns));
+        if !unready.is_empty() {
+            start_status += &format!(", not ready: {unready}");
+        }
         if let Some(heartbeat) = &self.heartbeat {
             heartbeat.set_status(match progress.ready_ns {
                 Some(ready_ns) => format!(
@@ -209,7 +233,7 @@ impl BatchDisplay {
                     self.label(run),
                     seconds_millis(progress.now_ns - ready_ns)
                 ),
-                None => format!("{} is starting its nodes", self.label(run)),
+                None => format!("{} is starting its nodes: {start_status}", self.label(run)),
             });
         }
         let Some(bar) = self.bars.get(&run) else {
@@ -217,10 +241,7 @@ impl BatchDisplay {
         };
         let mips = u128::from(progress.instructions) / elapsed.as_micros().max(1);
         let Some(ready_ns) = progress.ready_ns else {
-            return bar.set_message(format!(
-                "booting, {} s, {mips} MIPS",
-                seconds_millis(progress.now_ns)
-            ));
+            return bar.set_message(start_status);
         };
         let (done, whole) = (progress.now_ns - ready_ns, progress.end_ns - ready_ns);
         bar.set_position(

@@ -33,8 +33,12 @@ impl CheckFixArgs {
             exports: self.outputs.exports(),
             ..CampaignOptions::default()
         });
-        let campaign =
-            campaign::create_with(options, execution.sandbox, self.messages.clone(), None);
+        let campaign = campaign::create_with(
+            options,
+            execution.sandbox,
+            self.messages.clone(),
+            Default::default(),
+        );
         let results = campaign.run_current(&self.recorded.recording, self.scenario.as_deref())?;
         super::run::publish(results, &self.outputs, &self.messages)
     }

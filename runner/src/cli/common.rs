@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::campaign::LiveDisplays;
 use super::diagnostics::MessageArgs;
 use super::engines::JitArgs;
 use super::files::BuildArgs;
@@ -89,12 +90,8 @@ pub(super) struct CampaignArgs {
 }
 
 impl CampaignArgs {
-    /// The campaign for these options and a command's own. `dashboard` is the value of `--dashboard`.
-    pub fn campaign(
-        &self,
-        own: CampaignOptions,
-        dashboard: Option<Option<SocketAddr>>,
-    ) -> Campaign {
+    /// The campaign for these options and a command's own.
+    pub fn campaign(&self, own: CampaignOptions, displays: LiveDisplays) -> Campaign {
         let options = self.execution.apply(CampaignOptions {
             engine: self.jit.apply(own.engine),
             remote: self.remote.options().map(|remote| RemoteOptions {
@@ -105,7 +102,7 @@ impl CampaignArgs {
             ..own
         });
         let sandbox = self.execution.sandbox;
-        super::campaign::create_with(options, sandbox, self.messages.clone(), dashboard)
+        super::campaign::create_with(options, sandbox, self.messages.clone(), displays)
     }
 
     pub fn run_options(&self) -> RunOptions {
@@ -136,6 +133,9 @@ pub(super) struct SweepArgs {
     /// Serve a live dashboard of the sweep or search [default: 127.0.0.1:8080].
     #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true)]
     dashboard: Option<Option<SocketAddr>>,
+    /// Print the nodes' consoles to stderr: those of the first seed, or of a search's start-up and findings.
+    #[arg(long)]
+    follow: bool,
     #[command(flatten)]
     pub common: CampaignArgs,
 }
@@ -143,7 +143,11 @@ pub(super) struct SweepArgs {
 impl SweepArgs {
     /// The campaign for these options and a command's own.
     pub fn campaign(&self, own: CampaignOptions) -> Campaign {
-        self.common.campaign(own, self.dashboard)
+        let displays = LiveDisplays {
+            dashboard: self.dashboard,
+            follows_consoles: self.follow,
+        };
+        self.common.campaign(own, displays)
     }
 
     pub fn run_options(&self) -> RunOptions {

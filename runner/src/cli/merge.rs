@@ -41,7 +41,12 @@ impl MergeArgs {
             exports: self.outputs.exports(),
             ..CampaignOptions::default()
         };
-        let campaign = campaign::create_with(options, self.sandbox, self.messages.clone(), None);
+        let campaign = campaign::create_with(
+            options,
+            self.sandbox,
+            self.messages.clone(),
+            Default::default(),
+        );
         let options = RunOptions {
             out: self.out,
             findings: self.findings.map(FindingsStore::new),

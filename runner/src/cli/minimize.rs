@@ -50,7 +50,7 @@ impl MinimizeArgs {
             exports,
             ..CampaignOptions::default()
         };
-        let campaign = self.common.campaign(own, None);
+        let campaign = self.common.campaign(own, Default::default());
         let mut options = self.common.run_options();
         options.out = self.out;
         options.time_budget = self.time_budget.map(Duration::from_nanos);

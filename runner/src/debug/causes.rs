@@ -117,7 +117,7 @@ pub fn failure_curve(
     stop: StopCheck<'_>,
 ) -> Result<Result<FailureCurve, RunEndReason>, ExecutorError> {
     // There are only a few snapshots, so the cache needs no limit.
-    let mut executor = match BranchExecutor::new(spec, None, jobs, u64::MAX, stop)? {
+    let mut executor = match BranchExecutor::new(spec, jobs, u64::MAX, stop)? {
         Ok(executor) => executor,
         Err(end) => return Ok(Err(end)),
     };

@@ -297,7 +297,7 @@ fn branch_executor(
     jobs: usize,
     memory: u64,
 ) -> (BranchExecutor<'_>, RootState) {
-    let executor = BranchExecutor::new(spec, None, jobs, memory, &|| None);
+    let executor = BranchExecutor::new(spec, jobs, memory, &|| None);
     let executor = executor.unwrap().unwrap();
     let root = executor.root().clone();
     (executor, root)
@@ -495,7 +495,7 @@ fn a_search_reuses_a_ready_snapshot_and_is_not_charged_for_boots() {
             let again = asked.swap(true, Ordering::Relaxed);
             (again && ready.is_some()).then(|| "it began at power-on".to_owned())
         };
-        let executor = BranchExecutor::new(source, None, 2, u64::MAX, &stop);
+        let executor = BranchExecutor::new(source, 2, u64::MAX, &stop);
         let mut executor = executor.unwrap().unwrap();
         let root = executor.root().clone();
         search_of(&mut executor, (source, &root), 1, 200 * MILLI)

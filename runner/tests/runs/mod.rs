@@ -54,6 +54,7 @@ mod snapshots;
 mod soundness;
 mod stack_search;
 pub mod stacks;
+mod start_up;
 mod starter;
 mod techniques;
 mod test_commands;

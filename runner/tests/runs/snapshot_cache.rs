@@ -31,6 +31,11 @@ const SLOW_TO_START: &str = r#"scenario "slow" schema=1 {
 /// snapshots.
 fn project_with_cache(scenario: &str) -> Project {
     let project = Project::new(scenario);
+    add_private_cache(&project);
+    project
+}
+
+fn add_private_cache(project: &Project) {
     // Builds any missing artifacts in the user's cache.
     project.run(&[]).exits(PASSED);
     let base = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
@@ -43,7 +48,6 @@ fn project_with_cache(scenario: &str) -> Project {
             symlink(entry.path(), own.join(name)).unwrap();
         }
     }
-    project
 }
 
 /// Makes a command use the project's private cache.
@@ -251,4 +255,48 @@ fn a_search_that_fetched_packages_can_be_minimized_and_resumed() {
     project
         .execute(with_cache(&project, &mut resume))
         .exits(PROPERTY_FAILED);
+}
+
+#[test]
+#[ignore = "merge: takes seconds"]
+fn a_changed_client_resumes_from_the_ready_servers() {
+    let scenario = r#"scenario "slow" schema=1 {
+        guest "g" {
+            packages "busybox"
+            command "sh" "-c" "head -c 2000000 /dev/zero | sha256sum; exec busybox httpd -f"
+            ready port=80
+        }
+        node "n" { guest "g" }
+        workload "counter" client="./client.sh" on="n" concurrency=1 keys=1 rate="10/s"
+        faults { quiet "2s" }
+        run duration="3s"
+    }"#;
+    let client = r#"#!/bin/sh
+        sum=$(cat /tmp/sum 2>/dev/null || echo 0)
+        while read -r op; do
+            value=${op#*\"value\":}
+            case $op in *'"add"'*) sum=$((sum + ${value%%[,\}]*})) ;; esac
+            echo $sum >/tmp/sum
+            echo "{\"type\": \"ok\", \"value\": $sum}"
+        done
+    "#;
+    let project = Project::new(scenario);
+    fs::write(project.path("client.sh"), client).unwrap();
+    add_private_cache(&project);
+    // Returns the final state hash, and whether the server was powered on.
+    let run = |options: &[&str]| {
+        let mut command = project.command(&[&["-vv"], options].concat());
+        let output = with_cache(&project, &mut command).output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        let hash = project.collect(&output).report()["run"]["state_hash"].clone();
+        (hash, log.contains("node powered on node=n "))
+    };
+    let (first, has_started) = run(&[]);
+    assert!(has_started);
+    fs::write(project.path("client.sh"), format!("{client}# changed\n")).unwrap();
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
+    fs::write(project.path("test.kdl"), text.replace("10/s", "20/s")).unwrap();
+    let (second, has_started) = run(&[]);
+    assert!(!has_started && second != first);
+    assert_eq!(run(&["--boot=fresh"]), (second, true));
 }

@@ -31,7 +31,7 @@ const MAX_ROUND: u64 = 64;
 
 /// The ready cluster, and the result of a real branch from it.
 pub static START: LazyLock<(RootState, BranchResult)> = LazyLock::new(|| {
-    let executor = BranchExecutor::new(sample_cluster(), None, 1, u64::MAX, &|| None);
+    let executor = BranchExecutor::new(sample_cluster(), 1, u64::MAX, &|| None);
     let mut executor = executor
         .expect("start the cluster")
         .expect("the cluster becomes ready");

@@ -140,7 +140,6 @@ impl Plan {
         node.is_spare
             || self.faults.moves_addresses
             || !node.depends_on.is_empty()
-            || self.holds_workloads() && node.name == super::workload::WORKLOAD_NODE
             || guests.any(GuestSpec::may_complete)
     }
 

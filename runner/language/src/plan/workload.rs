@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::history::CheckedModel;
-use super::model::{EventRate, ReadySignal};
+use super::model::{EventRate, NodeSpec, ReadySignal};
 use super::property::ConsistencyLevel;
 use super::{ModelRule, Plan};
 
@@ -233,13 +233,19 @@ impl WorkloadSpec {
 }
 
 impl Plan {
-    /// Whether the workloads start only once the rest of the cluster is ready. A queue or table that is
-    /// created earlier may get fewer replicas than the scenario describes.
+    /// Whether the workloads' node is powered on only once the rest of the cluster is ready. A queue or table
+    /// that is created earlier may get fewer replicas than the scenario describes.
     #[must_use]
     pub fn holds_workloads(&self) -> bool {
         self.has(ModelRule::OpenPolicies)
             && self.ready.signal == ReadySignal::SetupComplete
             && !self.workloads().all(WorkloadSpec::forms_cluster)
+    }
+
+    /// Whether a node is off while the servers start, so that their start does not depend on its programs.
+    #[must_use]
+    pub fn starts_late(&self, node: &NodeSpec) -> bool {
+        node.runs_suite || node.name == WORKLOAD_NODE && self.holds_workloads()
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::interface::{Executor, Request, RequestQueue, Response, StopCheck};
 use super::task::TaskError;
-use crate::run::{RunError, RunProgress};
+use crate::run::{NodeOutput, RunError, RunProgress};
 
 /// The callbacks of a batch. They are called on the executor's threads, with the index of a request.
 pub(super) struct BatchClient<'a, Req, Res, T> {
@@ -16,6 +16,8 @@ pub(super) struct BatchClient<'a, Req, Res, T> {
     pub start: &'a (dyn Fn(usize) -> Req + Sync),
     /// See [`RequestQueue::progress`].
     pub progress: &'a (dyn Fn(usize, RunProgress) -> Option<String> + Sync),
+    /// See [`RequestQueue::output`].
+    pub output: &'a (dyn Fn(usize, NodeOutput) + Sync),
     /// Returns `Break` to keep further requests from starting.
     pub check: &'a (dyn Fn(usize, &Res) -> ControlFlow<()> + Sync),
     /// Reduces a response to the part that is retained, so that a large batch need not hold all responses.
@@ -61,6 +63,10 @@ impl<Req, Res, T: Send> RequestQueue<Req, Res> for BatchQueue<'_, Req, Res, T> {
         (self.client.progress)(id, progress)
     }
 
+    fn output(&self, id: usize, output: NodeOutput) {
+        (self.client.output)(id, output);
+    }
+
     fn complete(&self, id: usize, response: Res) {
         if (self.client.check)(id, &response).is_break() {
             self.closed.store(true, Ordering::Relaxed);
@@ -94,6 +100,7 @@ pub fn execute_all<R: Request + Clone + Sync, T: Send>(
     let client = BatchClient {
         start: &|id| requests[id].clone(),
         progress: &|_, _| stop(),
+        output: &|_, _| {},
         check: &|_, response: &Response<R>| match response {
             Ok(_) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),

@@ -20,9 +20,7 @@ use super::task::TaskError;
 use crate::host_memory::{concurrent_runs, resident_bytes};
 use crate::outcome::time::human_duration;
 use crate::run::observed::ObservedState;
-use crate::run::{
-    BranchRunner, BranchSnapshot, RunEndReason, RunObserver, RunOutcome, UncachedStart,
-};
+use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver};
 
 type SharedCache<'a> = Mutex<SnapshotCache<Arc<BranchSnapshot<'a>>>>;
 
@@ -52,7 +50,7 @@ pub struct RootState {
 }
 
 impl<'a> BranchExecutor<'a> {
-    /// Runs the cluster until it is ready, unless it has a `start`, and creates up to `jobs` workers. The
+    /// Runs the cluster until it is ready, unless it is cached, and creates up to `jobs` workers. The
     /// snapshot cache shrinks whenever the process has grown beyond `memory_limit` bytes. The inner error
     /// says how the run ended if the cluster never became ready.
     ///
@@ -60,36 +58,15 @@ impl<'a> BranchExecutor<'a> {
     /// A world cannot be built or fails, or `stop` returned a reason.
     pub fn new(
         spec: ClusterSpec<'a>,
-        start: Option<&UncachedStart>,
         jobs: usize,
         memory_limit: u64,
         stop: StopCheck<'_>,
     ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
-        match Self::or_outcome(spec, start, jobs, memory_limit, stop)? {
-            Ok(executor) => Ok(Ok(executor)),
-            Err(outcome) => never_ready(outcome.end),
-        }
-    }
-
-    /// Like [`Self::new`], but the inner error is the outcome of the start, also if `stop` has ended it.
-    ///
-    /// # Errors
-    /// A world cannot be built or fails, or `stop` returned a reason before anything ran.
-    pub fn or_outcome(
-        spec: ClusterSpec<'a>,
-        start: Option<&UncachedStart>,
-        jobs: usize,
-        memory_limit: u64,
-        stop: StopCheck<'_>,
-    ) -> Result<Result<Self, Box<RunOutcome>>, ExecutorError> {
         // Loading a cached cluster never polls `stop`, and the cache must not change the outcome.
         if let Some(reason) = stop() {
             return Err(ExecutorError::Stopped(reason));
         }
-        let ready = match start.map(UncachedStart::snapshot) {
-            Some(ready) => Some((spec.fork(ready.checkpoint())?, ready)),
-            None => spec.cached_ready_snapshot(),
-        };
+        let ready = spec.cached_ready_snapshot(stop);
         // A new property may end the run before the cluster is ready. Only a run from power-on reports that.
         let cached = ready.and_then(|(world, ready)| {
             let mut runner = spec.runner(world);
@@ -102,7 +79,7 @@ impl<'a> BranchExecutor<'a> {
                 let mut runner = spec.runner(spec.world()?);
                 match runner.start(&mut CancelObserver(|_| stop()))? {
                     Ok(snapshot) => (runner, snapshot),
-                    Err(end) => return Ok(Err(Box::new(runner.into_outcome(end)?))),
+                    Err(end) => return never_ready(end),
                 }
             }
         };

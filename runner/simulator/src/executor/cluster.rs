@@ -8,14 +8,14 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
 
 use super::interface::{ExecutorError, StopCheck};
-use super::pool::CancelObserver;
+use super::pool::{CancelObserver, MemoryGuard};
 use super::task::{RunRange, RunTask, TaskError};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
 use crate::run::cluster::{self, HostResources};
+use crate::run::snapshot::CachedCluster;
 use crate::run::{
-    BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunOutcome, RunSetup, UncachedStart,
-    load_ready_snapshot,
+    BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunObserver, RunOutcome, RunSetup,
 };
 
 /// Everything that is needed to build a cluster and run it until it is ready.
@@ -54,29 +54,33 @@ impl<'a> ClusterSpec<'a> {
     }
 
     /// Starts the cluster in a way that an executor and later runs can share, unless there is no cache or it
-    /// has that start. Packets are captured in `scratch`. The inner error is the run's outcome if it ended
-    /// or was stopped before the cluster was ready.
+    /// has that start. Packets are captured in `captures`. Returns the run's outcome if it ended or was
+    /// stopped before the cluster was ready.
     pub fn start_for_cache(
         &self,
-        scratch: &Path,
-        stop: StopCheck<'_>,
-    ) -> Result<Result<Option<UncachedStart>, Box<RunOutcome>>, ExecutorError> {
-        let Some(cache) = self.ready else {
-            return Ok(Ok(None));
-        };
-        let resources = HostResources {
-            captures: Some(scratch),
-            ..self.host_resources()
-        };
-        let observer = &mut CancelObserver(|_| stop());
-        Ok(UncachedStart::run(
-            cache,
-            self.plan,
-            self.images,
-            self.tape,
-            &resources,
-            observer,
-        )?)
+        captures: &Path,
+        observer: &mut dyn RunObserver,
+    ) -> Result<Option<RunOutcome>, ExecutorError> {
+        match self.through_cache(Some(captures)) {
+            Some(cluster) => Ok(cluster.share(&mut MemoryGuard(observer))?),
+            None => Ok(None),
+        }
+    }
+
+    fn through_cache<'r>(&self, captures: Option<&'r Path>) -> Option<CachedCluster<'a, 'r>>
+    where
+        'a: 'r,
+    {
+        Some(CachedCluster {
+            cache: self.ready?,
+            plan: self.plan,
+            images: self.images,
+            tape: self.tape,
+            resources: HostResources {
+                captures,
+                ..self.host_resources()
+            },
+        })
     }
 
     /// Builds the cluster at power-on.
@@ -90,14 +94,12 @@ impl<'a> ClusterSpec<'a> {
     }
 
     /// Builds the ready cluster from the cache, if an earlier run has stored it there.
-    pub(super) fn cached_ready_snapshot(&self) -> Option<(World, ReadySnapshot)> {
-        load_ready_snapshot(
-            self.ready?,
-            self.plan,
-            self.images,
-            self.tape,
-            self.host_resources(),
-        )
+    pub(super) fn cached_ready_snapshot(
+        &self,
+        stop: StopCheck<'_>,
+    ) -> Option<(World, ReadySnapshot)> {
+        self.through_cache(None)?
+            .load(&mut CancelObserver(|_| stop()))
     }
 
     /// Builds another world from a snapshot of the cluster.

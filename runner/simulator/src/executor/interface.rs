@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::request::CacheHint;
 use super::task::TaskError;
-use crate::run::{RunError, RunProgress};
+use crate::run::{NodeOutput, RunError, RunProgress};
 
 /// A unit of work that can be sent to another process. Its result depends only on the request and on the
 /// cluster that the executor was created for.
@@ -39,6 +39,9 @@ pub trait RequestQueue<Req, Res>: Sync {
 
     /// Reports the progress of a running request. A returned reason cancels the request.
     fn progress(&self, id: usize, progress: RunProgress) -> Option<String>;
+
+    /// Reports what the nodes of a request have written, if it is a whole run on this host.
+    fn output(&self, _id: usize, _output: NodeOutput) {}
 
     /// Delivers the response to a request.
     fn complete(&self, id: usize, response: Res);

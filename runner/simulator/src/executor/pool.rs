@@ -7,7 +7,7 @@ use chaosrun_vmm::world::ThreadPool;
 use super::interface::RequestQueue;
 use super::task::TaskError;
 use crate::host_memory::shortage;
-use crate::run::{RunObserver, RunProgress};
+use crate::run::{NodeOutput, RunObserver, RunProgress};
 
 /// The maximum number of threads, whatever `--jobs` says.
 pub(super) const MAX_THREADS: usize = 1024;
@@ -87,8 +87,8 @@ fn work<Req, W: Worker<Req>>(
     while !retry.load(Ordering::Relaxed)
         && let Some((id, request)) = queue.next()
     {
-        let mut observer = CancelObserver(|progress| queue.progress(id, progress));
-        let response = catch_panic(|| worker.run(&request, pool, &mut observer));
+        let observer = &mut QueueObserver { queue, id };
+        let response = catch_panic(|| worker.run(&request, pool, &mut MemoryGuard(observer)));
         match worker.after(&response) {
             Disposition::Continue => queue.complete(id, response),
             Disposition::Retire => return queue.complete(id, response),
@@ -117,6 +117,35 @@ pub(super) struct CancelObserver<F: Fn(RunProgress) -> Option<String>>(pub F);
 impl<F: Fn(RunProgress) -> Option<String>> RunObserver for CancelObserver<F> {
     fn look(&mut self, progress: RunProgress) -> Option<String> {
         (self.0)(progress).or_else(shortage)
+    }
+}
+
+/// Stops a run when the host is running out of memory, and otherwise leaves it to another observer.
+pub(super) struct MemoryGuard<'a>(pub &'a mut dyn RunObserver);
+
+impl RunObserver for MemoryGuard<'_> {
+    fn look(&mut self, progress: RunProgress) -> Option<String> {
+        self.0.look(progress).or_else(shortage)
+    }
+
+    fn hear(&mut self, output: NodeOutput) {
+        self.0.hear(output);
+    }
+}
+
+/// Tells a queue about one of its requests.
+struct QueueObserver<'a, Req, Res> {
+    queue: &'a dyn RequestQueue<Req, Res>,
+    id: usize,
+}
+
+impl<Req, Res> RunObserver for QueueObserver<'_, Req, Res> {
+    fn look(&mut self, progress: RunProgress) -> Option<String> {
+        self.queue.progress(self.id, progress)
+    }
+
+    fn hear(&mut self, output: NodeOutput) {
+        self.queue.output(self.id, output);
     }
 }
 

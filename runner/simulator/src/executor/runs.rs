@@ -17,7 +17,7 @@ use super::pool::{Disposition, MAX_THREADS, Worker, run_workers};
 use super::task::{RunTask, TaskError, run_task};
 use crate::host_memory::{concurrent_runs, is_shortage, notify};
 use crate::plan::Plan;
-use crate::run::{RunEndReason, RunObserver, RunOutcome, RunProgress};
+use crate::run::{NodeOutput, RunEndReason, RunObserver, RunOutcome, RunProgress};
 
 type RunResponse = Result<RunOutcome, TaskError>;
 type RunFn<'a, Req> = &'a (dyn Fn(&Req, &ThreadPool, &mut dyn RunObserver) -> RunResponse + Sync);
@@ -103,6 +103,8 @@ pub trait BatchObserver: Sync {
     fn progress(&self, _task: usize, _progress: RunProgress) -> Option<String> {
         None
     }
+    /// Called with what the nodes of a run on this host have written.
+    fn output(&self, _task: usize, _output: NodeOutput) {}
     /// Called when a run has ended. Returning false skips all runs that have not started.
     fn end(&self, _task: usize, _outcome: &Result<RunOutcome, TaskError>) -> bool {
         true
@@ -158,6 +160,7 @@ fn observed_batch<Req: Clone + Sync, T: Send>(
             requests[id].clone()
         },
         progress: &|id, progress| observer.progress(id, progress),
+        output: &|id, output| observer.output(id, output),
         check: &|id, response| match observer.end(id, response) {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),

@@ -14,8 +14,10 @@ use crate::crash_report::ActiveRunGuard;
 use crate::plan::Plan;
 use crate::replay::run_with_restores;
 use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::snapshot::{ReadyCache, SnapshotRequest, resume_run, run_cached, run_to_snapshot};
-use crate::run::{RunError, RunObserver, RunOutcome, RunProgress, RunSetup, run};
+use crate::run::snapshot::{
+    CachedCluster, ReadyCache, SnapshotRequest, resume_run, run_to_snapshot,
+};
+use crate::run::{NodeOutput, RunError, RunObserver, RunOutcome, RunProgress, RunSetup, run};
 
 /// The inputs of one run.
 #[derive(Clone, Copy)]
@@ -124,6 +126,10 @@ pub(super) fn run_task(
             self.1.set_time(progress.now_ns);
             self.0.look(progress)
         }
+
+        fn hear(&mut self, output: NodeOutput) {
+            self.0.hear(output);
+        }
     }
     let verify = || task.images.iter().try_for_each(NodeImage::verify);
     verify().map_err(TaskError::Disk)?;
@@ -147,7 +153,14 @@ pub(super) fn run_task(
     let power_on = || cluster::world(plan, images, tape, resources()).map(setup);
     let outcome = match (task.range, task.jumps) {
         (RunRange::Ready(cache), _) if task.recorded.is_none() => {
-            run_cached(cache, plan, images, tape, &resources(), &mut observer)
+            let cluster = CachedCluster {
+                cache,
+                plan,
+                images,
+                tape,
+                resources: resources(),
+            };
+            cluster.run(&mut observer)
         }
         (RunRange::Whole, None) | (RunRange::Ready(_), _) => run(power_on()?, &mut observer),
         (RunRange::Whole, Some(number)) => {

@@ -66,6 +66,7 @@ impl TrialBatchResult {
                 true => Some("an earlier trial failed".to_owned()),
                 false => stop(),
             },
+            output: &|_, _| {},
             check: &|id, response: &Response<TrialRequest>| match response {
                 Ok(result) if result.shows(property, symptom) != Some(true) => {
                     ControlFlow::Continue(())
@@ -133,7 +134,7 @@ impl TrialExecutor {
         jobs: usize,
         stop: StopCheck<'_>,
     ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
-        let (world, ready) = match spec.cached_ready_snapshot() {
+        let (world, ready) = match spec.cached_ready_snapshot(stop) {
             Some(cached) => cached,
             None => {
                 let mut runner = spec.runner(spec.world()?);

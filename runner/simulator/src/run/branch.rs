@@ -19,7 +19,7 @@ use super::exhaustive_probe::ExhaustiveProbe;
 use super::failure::ObservedFailure;
 use super::monitor::evidence::flood_errors;
 use super::observed::ObservedState;
-use super::outcome::{RunEndReason, RunOutcome, unchecked_reason};
+use super::outcome::{RunEndReason, unchecked_reason};
 use super::outside_changes::OutsideChangeProbe;
 use super::peaks::{PeakState, PeakTracker};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork, fault_account};
@@ -145,11 +145,6 @@ impl<'a> BranchRunner<'a> {
             }
         }
         Ok(Ok(self.snapshot()?))
-    }
-
-    /// The outcome of a run whose [start](Self::start) has ended with `end`.
-    pub(crate) fn into_outcome(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
-        Ok(self.simulation.conclude(end)?.0)
     }
 
     /// Like [`BranchRunner::start`], but returns a snapshot that other plans for the same nodes can

@@ -79,7 +79,8 @@ pub fn world(
 ) -> Result<World, ClusterError> {
     let crew = resources.pool.clone();
     let config = config(plan, images, tape, resources, &PartialCaptures::new())?;
-    let off = Vec::from_iter((0..plan.nodes.len()).filter(|index| plan.nodes[*index].runs_suite));
+    let off =
+        Vec::from_iter((0..plan.nodes.len()).filter(|index| plan.starts_late(&plan.nodes[*index])));
     Ok(World::with_nodes_off(config, &crew, &off)?)
 }
 

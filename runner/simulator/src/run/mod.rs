@@ -44,12 +44,10 @@ pub use decisions::{DecisionKind, RandomDecision};
 pub use logs::recorder::BUILT_IN_EVENTS;
 pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
 pub use peaks::PeakState;
-pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
+pub use simulation::{NodeOutput, NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
 pub(crate) use snapshot::RunTrail;
-pub use snapshot::UncachedStart;
 pub use snapshot::{
     BranchSnapshot, CachedStart, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun,
-    load_ready_snapshot,
 };
 
 pub(crate) use simulation::Simulation;

@@ -57,10 +57,22 @@ pub struct RunProgress {
     pub instructions: u64,
 }
 
+/// What the nodes of a run have done since its observer last heard of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeOutput {
+    /// The new console lines, each with the index of its node.
+    pub lines: Vec<(usize, String)>,
+    /// The nodes that are on, but have not become ready in the cluster's start-up.
+    pub unready: Vec<usize>,
+}
+
 /// Receives progress updates from a run, and may stop it.
 pub trait RunObserver {
     /// Called after each window. Returning a reason stops the run.
     fn look(&mut self, progress: RunProgress) -> Option<String>;
+
+    /// Called after a window with new console lines, and after each one of the start-up.
+    fn hear(&mut self, _: NodeOutput) {}
 
     /// Called with each state hash. Returning `false` stops the run as
     /// [diverged](RunEndReason::Diverged).
@@ -109,8 +121,9 @@ pub enum RunError {
 /// Fails only if the VMM fails. Anything that a guest does is part of the outcome.
 pub fn run(setup: RunSetup<'_>, observer: &mut dyn RunObserver) -> Result<RunOutcome, RunError> {
     let mut simulation = Simulation::new(setup);
-    let end = simulation.run(observer)?;
-    simulation.finish(end)
+    // Powering on the nodes has already produced events.
+    simulation.deliver_events();
+    simulation.run_to_end(observer)
 }
 
 /// Applies a fork's seeds and settings to `tape`.
@@ -221,12 +234,13 @@ impl<'a> Simulation<'a> {
         self.world.now().as_nanos()
     }
 
-    fn run(&mut self, observer: &mut dyn RunObserver) -> Result<RunEndReason, RunError> {
-        // Powering on the nodes has already produced events.
-        self.deliver_events();
+    pub(super) fn run_to_end(
+        mut self,
+        observer: &mut dyn RunObserver,
+    ) -> Result<RunOutcome, RunError> {
         loop {
             if let Some(end) = self.step(observer)? {
-                return Ok(end);
+                return self.finish(end);
             }
         }
     }
@@ -270,6 +284,9 @@ impl<'a> Simulation<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<Option<RunEndReason>, RunError> {
         self.controller.check_ready();
+        if let Some(output) = self.controller.take_node_output() {
+            observer.hear(output);
+        }
         self.apply_due_forks()?;
         // A long chain doubles in one allocation, which the allocator's reserve cannot cover.
         // Reserve for the final link too.

@@ -33,6 +33,11 @@ pub(crate) fn capture_names(plan: &Plan) -> impl Iterator<Item = String> {
     networks.map(|network| format!("{}.pcapng", network.name))
 }
 
+/// The name of a node's console file.
+pub(crate) fn console_name(node: &str) -> String {
+    format!("consoles/{node}.log")
+}
+
 impl OutputDir {
     /// Writes a file and adds it to the attachments, or records the error.
     fn attach(
@@ -67,7 +72,7 @@ impl OutputDir {
         };
         written.failures.extend(self.remove_where(stale).err());
         for (node, bytes) in plan.nodes.iter().zip(&outcome.consoles) {
-            let file = format!("consoles/{}.log", node.name);
+            let file = console_name(&node.name);
             let label = (format!("console of {}", node.name), "text/plain");
             self.attach(&mut written, &file, label, |path| {
                 fs::write(path, secrets::registered().bytes(bytes))

@@ -194,10 +194,7 @@ impl WorkerProcess<'_> {
         let stop = || self.is_ending().then(String::new);
         let not_ready = |_| "the cluster did not become ready";
         let branches = || -> SetupResult<_> {
-            Ok(
-                BranchExecutor::new(spec, None, jobs, snapshot_budget(), &stop)?
-                    .map_err(not_ready)?,
-            )
+            Ok(BranchExecutor::new(spec, jobs, snapshot_budget(), &stop)?.map_err(not_ready)?)
         };
         match setup.kind {
             JobKind::Run => self.execute(&mut RunExecutor::new(spec.run_task(), jobs), plan, first),

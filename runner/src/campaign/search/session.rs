@@ -1,7 +1,6 @@
 //! One invocation of a search: starts the executor, runs rounds until a stop rule applies, and keeps
 //! `checkpoint.json` up to date so that the search survives any interruption.
 
-use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use chaosrun_simulator::executor::{
     BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck,
 };
 use chaosrun_simulator::host_memory::snapshot_budget;
-use chaosrun_simulator::run::{RunEndReason, RunOutcome, UncachedStart};
+use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 
@@ -21,6 +20,7 @@ use super::budget::SearchBudget;
 use super::failed;
 use super::islands::IslandCoordinator;
 use super::reporter::{FindingReporter, is_exposed};
+use super::start::start_for_cache;
 use crate::campaign::command::first_checkpoint;
 use crate::campaign::known::KnownFindings;
 use crate::campaign::output::finding_dirs::FindingDirs;
@@ -45,8 +45,8 @@ pub(super) struct SessionEnd {
     pub search: Option<Search>,
     /// The reason why the search stopped.
     pub reason: String,
-    /// The start of the cluster, if it was stopped. Its consoles say why the nodes were not ready yet.
-    pub stopped_start: Option<Box<RunOutcome>>,
+    /// The start of the cluster, if it did not make the nodes ready.
+    pub unready_start: Option<Box<RunOutcome>>,
 }
 
 impl SessionEnd {
@@ -54,7 +54,7 @@ impl SessionEnd {
         Self {
             search,
             reason,
-            stopped_start: None,
+            unready_start: None,
         }
     }
 }
@@ -66,8 +66,6 @@ pub(super) struct SearchSession<'a> {
     dirs: &'a FindingDirs<'a>,
     checkpoint: SearchCheckpoint,
     budget: &'a SearchBudget,
-    /// The ready cluster, until a report needs it from the cache.
-    start: Cell<Option<UncachedStart>>,
 }
 
 impl<'a> SearchSession<'a> {
@@ -93,7 +91,6 @@ impl<'a> SearchSession<'a> {
             dirs,
             checkpoint,
             budget,
-            start: Cell::default(),
         }
     }
 
@@ -195,15 +192,16 @@ impl<'a> SearchSession<'a> {
     }
 
     /// The end of a search whose cluster did not become ready.
-    fn end_unready(self, outcome: Box<RunOutcome>) -> SessionEnd {
-        match &outcome.end {
-            RunEndReason::Stopped(reason) => SessionEnd {
-                search: self.checkpoint.search,
-                reason: reason.clone(),
-                stopped_start: Some(outcome),
-            },
+    fn end_unready(self, outcome: Option<Box<RunOutcome>>) -> SessionEnd {
+        let (search, reason) = match outcome.as_ref().map(|it| &it.end) {
+            Some(RunEndReason::Stopped(reason)) => (self.checkpoint.search, reason.clone()),
             // The report of the scenario's own run says why.
-            _ => SessionEnd::new(None, "the cluster never became ready".to_owned()),
+            _ => (None, "the cluster never became ready".to_owned()),
+        };
+        SessionEnd {
+            search,
+            reason,
+            unready_start: outcome,
         }
     }
 
@@ -232,13 +230,14 @@ impl<'a> SearchSession<'a> {
 
     /// Starts an executor that collects `coverage`. If guests are expected to report coverage but
     /// have not done so by the time the cluster is ready, it falls back to the coverage that the
-    /// emulated CPU collects. `spec` becomes that of the executor.
+    /// emulated CPU collects. `spec` becomes that of the executor. The inner error means that the
+    /// cluster did not become ready, and has the outcome if that start can be reported.
     fn start_executor<'p>(
         &self,
         spec: &mut ClusterSpec<'p>,
         coverage: CoverageSource,
         stop: StopCheck<'_>,
-    ) -> Result<Result<BranchExecutor<'p>, Box<RunOutcome>>, ExecutorError> {
+    ) -> Result<Result<BranchExecutor<'p>, Option<Box<RunOutcome>>>, ExecutorError> {
         let scope = match coverage {
             CoverageSource::None => CoverageScope::Nothing,
             CoverageSource::Sancov | CoverageSource::Kcov => CoverageScope::Reported,
@@ -261,18 +260,12 @@ impl<'a> SearchSession<'a> {
             },
             ..*spec
         };
-        let start = match tempfile::tempdir_in(self.sweep.out_dir.path()) {
-            Ok(scratch) => covered.start_for_cache(scratch.path(), stop)?,
-            Err(_) => Ok(None),
-        };
-        let start = match start {
-            Ok(start) => start,
-            Err(outcome) => return Ok(Err(outcome)),
-        };
+        if let Some(outcome) = start_for_cache(self.sweep, covered, stop)? {
+            return Ok(Err(Some(Box::new(outcome))));
+        }
         let jobs = self.sweep.local_jobs();
-        let memory = snapshot_budget();
-        let executor = BranchExecutor::or_outcome(covered, start.as_ref(), jobs, memory, stop)?;
-        self.start.set(start);
+        let executor = BranchExecutor::new(covered, jobs, snapshot_budget(), stop)?;
+        let executor = executor.map_err(|_| None);
         let lacks = |kind| {
             executor.as_ref().is_ok_and(|executor| {
                 let mut ids = executor
@@ -339,7 +332,6 @@ impl<'a> SearchSession<'a> {
                 .set_must_minimize(explore.minimize && new_failures(search, sweep) > 0);
             let reason = stop_reason(search, explore, sweep);
             if reason.is_none() && !search.found.is_empty() {
-                self.cache_start();
                 reporter.report_new(search);
             }
             reason
@@ -352,7 +344,6 @@ impl<'a> SearchSession<'a> {
         {
             stopped = islands.admit_remaining(search).and(stopped);
         }
-        self.cache_start();
         // Write new findings now if the final report is far off (minimizing) or will never come (an error).
         // With suspects, the final report costs less than a run of the whole timeline.
         let has_suspects = search
@@ -368,12 +359,6 @@ impl<'a> SearchSession<'a> {
             reason: &reason,
         });
         Ok(reason)
-    }
-
-    fn cache_start(&self) {
-        if let Some((start, cache)) = self.start.take().zip(self.sweep.ready) {
-            start.offer_to(cache);
-        }
     }
 
     fn save(&mut self, search: &Search, islands: Option<&IslandCoordinator<'_>>) {

@@ -144,8 +144,8 @@ const LAYOUTS: &[(&str, &[Section])] = &[
         &[
             (
                 MAIN,
-                "seed seeds for cpu out fail-fast canaries record snapshot dashboard findings \
-                 discard-findings",
+                "seed seeds for cpu out fail-fast canaries record snapshot follow dashboard \
+                 findings discard-findings",
             ),
             SUITE,
             SELECTION,
@@ -164,7 +164,10 @@ const LAYOUTS: &[(&str, &[Section])] = &[
             (MAIN, "setup run check adapter operations for cpu out print"),
             ("Programs", "packages suite image file program env timeout"),
             ("Faults", "faults filesystem disk sector-size seed"),
-            ("Findings", "dashboard findings discard-findings record"),
+            (
+                "Findings",
+                "follow dashboard findings discard-findings record",
+            ),
             WORKERS,
             REPORTS,
             SEARCH_EXECUTION,
@@ -175,8 +178,8 @@ const LAYOUTS: &[(&str, &[Section])] = &[
         &[
             (
                 MAIN,
-                "for cpu rounds wall-limit stop-after plateau out dashboard findings discard-findings \
-                 fail-fast canaries record",
+                "for cpu rounds wall-limit stop-after plateau out follow dashboard findings \
+                 discard-findings fail-fast canaries record",
             ),
             SUITE,
             (
@@ -194,7 +197,7 @@ const LAYOUTS: &[(&str, &[Section])] = &[
         &[
             (
                 MAIN,
-                "for cpu rounds wall-limit stop-after dashboard findings discard-findings record",
+                "for cpu rounds wall-limit stop-after follow dashboard findings discard-findings record",
             ),
             WORKERS,
             REPORTS,

@@ -195,7 +195,7 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "runner/src/campaign",
-        "error search_event files check event context host inputs output sandbox monitor scenario \
+        "error search_event files check event context host inputs output sandbox live_nodes monitor scenario \
          findings_store load known verdict remote recompile report images run_options bundler \
          edited_scenario verify shard shard_set recording site whatif settings_reach sweep \
          side_runs variations canaries crash_evidence sweep_start command finding fix_check start_point \

@@ -39,6 +39,8 @@ use super::monitor::traffic::TrafficMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{FailedToStart, RunEndReason};
 use super::peaks::PeakTracker;
+use super::simulation::NodeOutput;
+use super::snapshot::CachedStage;
 use crate::outcome::RunEvent;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
@@ -71,6 +73,8 @@ pub(super) struct RunController<'a> {
     rate_limits: Vec<TokenBucket>,
     console_readers: Vec<ConsoleReader>,
     consoles: Vec<LogExcerpt<u8>>,
+    /// The console lines that the run's observer has not had yet, each with its node.
+    new_lines: Vec<(usize, String)>,
     lost: LostEvidence,
     operations: OperationMonitor,
     traffic: TrafficMonitor,
@@ -139,6 +143,7 @@ impl<'a> RunController<'a> {
             rate_limits: vec![TokenBucket::default(); nodes],
             console_readers: consoles.collect(),
             consoles: empty_consoles(plan),
+            new_lines: Vec::new(),
             lost: LostEvidence::new(plan),
             operations: OperationMonitor::default(),
             traffic: TrafficMonitor::new(plan),
@@ -379,11 +384,25 @@ impl<'a> RunController<'a> {
         all
     }
 
-    /// Whether [`Self::check_ready`] would return `true` now.
-    pub fn becomes_ready(&self) -> bool {
+    /// The stage that the start-up reaches with the next call of [`Self::check_ready`], if any.
+    pub fn reached_stage(&self) -> Option<CachedStage> {
         let mut readiness = self.readiness.clone();
         readiness.on_time(self.now_ns);
-        self.ready_ns.is_none() && self.start_crash.due_ns().is_none() && readiness.is_ready()
+        if self.ready_ns.is_none() && self.start_crash.due_ns().is_none() && readiness.is_ready() {
+            return Some(CachedStage::Cluster);
+        }
+        readiness.released_node.map(|_| CachedStage::Servers)
+    }
+
+    /// Takes the console lines since the last call. Returns `None` if an observer would learn nothing.
+    pub fn take_node_output(&mut self) -> Option<NodeOutput> {
+        let is_starting = self.ready_ns.is_none();
+        (self.keeps_logs && (is_starting || !self.new_lines.is_empty())).then(|| {
+            let mut unready = self.readiness.unready_nodes();
+            unready.retain(|node| is_starting && self.lifecycles[*node].boots > 0);
+            let lines = std::mem::take(&mut self.new_lines);
+            NodeOutput { lines, unready }
+        })
     }
 
     /// Advances the fault injector, and returns the commands that the world must execute now, in
@@ -392,8 +411,9 @@ impl<'a> RunController<'a> {
         let crash = self.due_start_crash();
         let mut commands = self.apply_actions(crash);
         commands.extend(self.due_reboots());
-        let held = self.readiness.held_node().map(|(node, _)| node);
-        for node in self.start_order.take_due(self.plan, self.now_ns, held) {
+        let released = self.readiness.released_node.take();
+        commands.extend(released.map(|node| WorldCommand::Start { node }));
+        for node in self.start_order.take_due(self.plan, self.now_ns) {
             self.injector.input(|it, _| it.control.start_programs(node));
         }
         if self.quiet

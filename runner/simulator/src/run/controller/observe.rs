@@ -143,9 +143,11 @@ impl RunController<'_> {
         if let Some(line) = recorded_text(line) {
             self.seq += 1;
             if self.keeps_logs {
-                let name = &self.plan.nodes[node].name;
-                self.recorder
-                    .add(self.seq, time, Some(name), RunEventKind::Console { line });
+                let spec = &self.plan.nodes[node];
+                self.new_lines
+                    .extend(spec.console.capture.then(|| (node, line.clone())));
+                let event = RunEventKind::Console { line };
+                self.recorder.add(self.seq, time, Some(&spec.name), event);
             }
         }
     }

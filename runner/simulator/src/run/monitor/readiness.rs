@@ -25,9 +25,11 @@ pub(crate) struct ReadinessMonitor {
     first_setup: Option<bool>,
     /// The node of the workloads, which must be ready even then.
     workload_node: Option<usize>,
-    /// That node, while its programs [wait for the others](Plan::holds_workloads), and when they ceased to.
+    /// That node, while it [waits for the others](Plan::holds_workloads), and when it ceased to.
     held_node: Option<usize>,
     released_ns: u64,
+    /// That node, from then until it is powered on.
+    pub released_node: Option<usize>,
     /// How long ready nodes wait for that, and when they began to.
     setup_grace_ns: Option<u64>,
     all_ready_ns: Option<u64>,
@@ -78,6 +80,7 @@ impl ReadinessMonitor {
             workload_node,
             held_node: workload_node.filter(|_| plan.holds_workloads()),
             released_ns: 0,
+            released_node: None,
         }
     }
 
@@ -138,7 +141,8 @@ impl ReadinessMonitor {
         let is_due = are_ready && self.jobs.is_empty()
             || self.first_setup == Some(true)
             || now >= self.within_ns;
-        if self.held_node.take_if(|_| is_due).is_some() {
+        if let Some(node) = self.held_node.take_if(|_| is_due) {
+            self.released_node = Some(node);
             self.released_ns = now.min(self.within_ns);
         }
         let ReadySignal::After { after_ns } = self.signal else {
@@ -163,7 +167,7 @@ impl ReadinessMonitor {
         }
     }
 
-    /// The node whose programs must not start yet, and the time at which they start at the latest.
+    /// The node that must stay off for now, and the time at which it is powered on at the latest.
     pub fn held_node(&self) -> Option<(usize, u64)> {
         Some((self.held_node?, self.within_ns))
     }

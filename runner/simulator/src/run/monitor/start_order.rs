@@ -82,11 +82,11 @@ impl<'p> StartOrder<'p> {
         })
     }
 
-    /// Takes the nodes that may start at `now`, except one that is `held`.
-    pub fn take_due(&mut self, plan: &'p Plan, now: u64, held: Option<usize>) -> Vec<usize> {
+    /// Takes the nodes that may start at `now`.
+    pub fn take_due(&mut self, plan: &'p Plan, now: u64) -> Vec<usize> {
         let due = Vec::from_iter(
             self.start_times(plan)
-                .filter_map(|(node, time)| (time <= now && Some(node) != held).then_some(node)),
+                .filter_map(|(node, time)| (time <= now).then_some(node)),
         );
         self.waiting.retain(|node| !due.contains(node));
         due

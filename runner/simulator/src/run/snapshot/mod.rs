@@ -30,16 +30,17 @@ mod branch;
 mod event_log;
 mod in_memory;
 mod ready_cache;
+mod start_key;
 mod stored;
 mod trail;
 
 pub use branch::{BranchSnapshot, ReadySnapshot};
-pub use ready_cache::UncachedStart;
-pub use ready_cache::{CachedStart, ReadyCache, load_ready_snapshot};
+pub use ready_cache::{CachedStart, ReadyCache};
 pub use stored::{SnapshotRequest, StoredRun};
 pub(crate) use trail::RunTrail;
 
 pub(crate) use event_log::{EventBatch, EventLog, MAX_BATCH_BYTES};
 pub(crate) use in_memory::RunSnapshot;
-pub(crate) use ready_cache::run_cached;
+pub(crate) use ready_cache::CachedCluster;
+pub(super) use start_key::CachedStage;
 pub(crate) use stored::{resume_run, run_to_snapshot};

@@ -1,5 +1,5 @@
 //! The cache of ready clusters, which lets a run skip start-up by resuming from the time at which
-//! all nodes became ready.
+//! its servers or all its nodes became ready.
 //!
 //! Start-up depends on only part of a plan. Faults, properties and the run's duration can change
 //! without invalidating the cached snapshot. The stored events are replayed into the new
@@ -7,18 +7,20 @@
 
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
-use serde::Serialize;
 
 use super::branch::ReadySnapshot;
-use super::event_log::EventLog;
-use super::stored::{StoredRun, resume_run};
-use crate::artifact::node_image::{DiskImage, NodeImage};
+use super::event_log::{EventBatch, EventLog};
+use super::start_key::{CachedStage, cache_key, name_in_memory};
+use super::stored::StoredRun;
+use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
-use crate::plan::model::{EngineSetting, NodeSpec, RunSpec};
 use crate::run::cluster::{self, HostResources};
 use crate::run::outcome::{RunEndReason, RunOutcome};
 use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
 
+/// A stage that adds less than this part of the instructions to a stored one is cheaper to repeat than to
+/// store.
+const MIN_STAGE_DIVISOR: u64 = 8;
 /// The limit on the events held in memory during start-up. A run that exceeds it is not cached.
 const MAX_STARTUP_BATCH_BYTES: usize = 64 << 20;
 
@@ -45,88 +47,205 @@ pub trait ReadyCache: Sync {
     }
 }
 
-/// Creates the ready cluster from the entry `name`. Returns `None` on a cache miss.
-fn restore(
-    (cache, name): (&dyn ReadyCache, &str),
-    plan: &Plan,
-    images: &[NodeImage],
-    tape: &Tape,
-    resources: HostResources<'_>,
-) -> Option<(World, StoredRun)> {
-    let held_name = name_in_memory(name, images);
-    let restored = match cache.held(&held_name) {
-        Some(run) => {
-            cluster::fork_stored(plan, images, tape, resources, &run).map(|world| (world, run))
-        }
-        None => cluster::resume(plan, images, tape, resources, &cache.find(name)?),
-    };
-    let (world, run) = restored
-        .inspect_err(|error| cache.refuse(name, &error.to_string()))
-        .ok()?;
-    cache.hold(&held_name, &run);
-    Some((world, run))
+/// A cluster whose start-up goes through a cache.
+pub(crate) struct CachedCluster<'a, 'r> {
+    pub cache: &'r dyn ReadyCache,
+    pub plan: &'a Plan,
+    pub images: &'r [NodeImage],
+    pub tape: &'a Tape,
+    pub resources: HostResources<'r>,
 }
 
-/// A snapshot in memory also refers to the images of the nodes that are still off.
-fn name_in_memory(name: &str, images: &[NodeImage]) -> String {
-    let inputs =
-        serde_json::to_vec(&Vec::from_iter(images.iter().map(boot_inputs))).unwrap_or_default();
-    format!("{name}-{}", blake3::hash(&inputs))
+/// How far [`CachedCluster::advance`] has come.
+enum StartResult {
+    /// All nodes are ready. `is_cached` says whether a later command can skip most of the way here.
+    Ready {
+        is_cached: bool,
+    },
+    /// The run goes on, but cannot be stored.
+    Uncacheable,
+    Ended(RunEndReason),
 }
 
-/// Runs a plan to its end, starting from its cached ready snapshot if there is one.
-///
-/// # Errors
-/// Fails if a world cannot be created, or if the VMM fails.
-pub(crate) fn run_cached(
-    cache: &dyn ReadyCache,
-    plan: &Plan,
-    images: &[NodeImage],
-    tape: &Tape,
-    resources: &HostResources<'_>,
-    observer: &mut dyn RunObserver,
-) -> Result<RunOutcome, RunError> {
-    let setup = |world| RunSetup {
-        plan,
-        tape,
-        recorded: None,
-        world,
-    };
-    let power_on = || cluster::world(plan, images, tape, resources.clone()).map(setup);
-    let Some(name) = cache_key(plan, images, tape) else {
-        return crate::run::run(power_on()?, observer);
-    };
-    if let Some((world, run)) = restore((cache, &name), plan, images, tape, resources.clone()) {
-        match resume_run(setup(world), run.into_log(), observer) {
-            // A changed property would have ended the run before the snapshot, so run from
-            // power-on.
-            Err(RunError::OtherPlan) => {}
-            ended => return ended,
+impl<'a> CachedCluster<'a, '_> {
+    /// Runs the plan to its end, from the latest cached stage.
+    ///
+    /// # Errors
+    /// Fails if a world cannot be created, or if the VMM fails.
+    pub fn run(&self, observer: &mut dyn RunObserver) -> Result<RunOutcome, RunError> {
+        let restored = self.restore(CachedStage::Cluster);
+        if let Some(simulation) = self.resume(restored)? {
+            return simulation.run_to_end(observer);
         }
+        let mut simulation = self.begin()?;
+        // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
+        if self.resources.captures.is_some() {
+            match self.advance(&mut simulation, observer)? {
+                StartResult::Ready { is_cached: true } => self.hold(&mut simulation),
+                StartResult::Ready { .. } | StartResult::Uncacheable => {}
+                StartResult::Ended(end) => return simulation.finish(end),
+            }
+        }
+        simulation.event_batches = None;
+        simulation.run_to_end(observer)
     }
-    tracing::debug!(key = %name, "no usable ready snapshot; starting from power-on");
-    let mut simulation = Simulation::new(power_on()?);
-    let keep = |simulation: &mut Simulation<'_>| {
-        // If storing fails, the next run repeats the start-up.
-        if cache.wants(simulation.world.executed())
-            && let Ok(stored) = simulation.store(resources.captures)
+
+    /// Makes the cache hold the ready cluster. Later runs need the packets of its start, so there must be a
+    /// directory for captures. Returns the outcome if the run ended or was stopped before it was ready.
+    pub fn share(&self, observer: &mut dyn RunObserver) -> Result<Option<RunOutcome>, RunError> {
+        if self.key(CachedStage::Cluster).is_none() || self.restore(CachedStage::Cluster).is_some()
         {
-            cache.hold(&name_in_memory(&name, images), &stored);
-            cache.keep(&name, stored);
+            return Ok(None);
         }
-    };
-    // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
-    simulation.event_batches = resources.captures.map(|_| Vec::new());
-    let mut end = start(&mut simulation, keep, observer)?;
-    loop {
-        match end {
-            Some(end) => return simulation.finish(end),
-            None => end = simulation.step(observer)?,
+        let mut simulation = self.begin()?;
+        match self.advance(&mut simulation, observer)? {
+            StartResult::Ready { .. } => self.hold(&mut simulation),
+            StartResult::Uncacheable => {}
+            StartResult::Ended(end) => return simulation.finish(end).map(Some),
+        }
+        Ok(None)
+    }
+
+    /// The ready cluster, as a start for branches. Returns `None` if no stage is cached.
+    pub fn load(&self, observer: &mut dyn RunObserver) -> Option<(World, ReadySnapshot)> {
+        if let Some((world, run)) = self.restore(CachedStage::Cluster) {
+            return Some((world, run.as_ready()));
+        }
+        let mut simulation = self.resume(self.restore(CachedStage::Servers)).ok()??;
+        let StartResult::Ready { .. } = self.advance(&mut simulation, observer).ok()? else {
+            return None;
+        };
+        let run = simulation.store(None).ok()?;
+        Some((simulation.world, run.as_ready()))
+    }
+
+    fn key(&self, stage: CachedStage) -> Option<String> {
+        cache_key(self.plan, self.images, self.tape, stage)
+    }
+
+    fn simulation(&self, world: World) -> Simulation<'a> {
+        Simulation::new(RunSetup {
+            plan: self.plan,
+            tape: self.tape,
+            recorded: None,
+            world,
+        })
+    }
+
+    /// Creates the world of a stage. Returns `None` on a cache miss.
+    fn restore(&self, stage: CachedStage) -> Option<(World, StoredRun)> {
+        let Self {
+            cache,
+            plan,
+            images,
+            tape,
+            ..
+        } = *self;
+        let (name, resources) = (self.key(stage)?, self.resources.clone());
+        let held_name = name_in_memory(&name, images);
+        let restored = match cache.held(&held_name) {
+            Some(run) => {
+                cluster::fork_stored(plan, images, tape, resources, &run).map(|world| (world, run))
+            }
+            None => cluster::resume(plan, images, tape, resources, &cache.find(&name)?),
+        };
+        let (world, run) = restored
+            .inspect_err(|error| cache.refuse(&name, &error.to_string()))
+            .ok()?;
+        cache.hold(&held_name, &run);
+        Some((world, run))
+    }
+
+    /// Continues a restored run. Returns `None` if a changed property would have ended it earlier.
+    fn resume(
+        &self,
+        restored: Option<(World, StoredRun)>,
+    ) -> Result<Option<Simulation<'a>>, RunError> {
+        let Some((world, StoredRun { log, .. })) = restored else {
+            return Ok(None);
+        };
+        let mut simulation = self.simulation(world);
+        tracing::info!(at_ns = simulation.now(), "resuming from a snapshot");
+        let batches = log.batches.clone();
+        match simulation.replay_log(log) {
+            Err(RunError::OtherPlan) => return Ok(None),
+            replayed => replayed?,
+        }
+        let is_ready = simulation.controller.reached_stage() == Some(CachedStage::Cluster);
+        simulation.event_batches = (!is_ready).then_some(batches);
+        Ok(Some(simulation))
+    }
+
+    /// Begins a start-up with the cached servers, or else at power-on.
+    fn begin(&self) -> Result<Simulation<'a>, RunError> {
+        if let Some(simulation) = self.resume(self.restore(CachedStage::Servers))? {
+            return Ok(simulation);
+        }
+        tracing::debug!("no usable ready snapshot; starting from power-on");
+        let world = cluster::world(self.plan, self.images, self.tape, self.resources.clone())?;
+        let mut simulation = self.simulation(world);
+        simulation.event_batches = Some(Vec::new());
+        simulation.deliver_events();
+        Ok(simulation)
+    }
+
+    /// Runs until all nodes are ready, and stores the stages that are worth it.
+    fn advance(
+        &self,
+        simulation: &mut Simulation<'_>,
+        observer: &mut dyn RunObserver,
+    ) -> Result<StartResult, RunError> {
+        // The instructions up to the last stage that is in the cache.
+        let mut cached = (simulation.now() > 0).then(|| simulation.world.executed());
+        let (mut counted, mut logged_bytes) = (0, 0);
+        while let Some(batches) = &simulation.event_batches {
+            let new = batches[std::mem::replace(&mut counted, batches.len())..].iter();
+            logged_bytes += new.map(EventBatch::approximate_bytes).sum::<usize>();
+            if logged_bytes > MAX_STARTUP_BATCH_BYTES {
+                break;
+            }
+            if let Some(stage) = simulation.controller.reached_stage() {
+                let executed = simulation.world.executed();
+                let added = executed - cached.unwrap_or(0);
+                if added >= executed / MIN_STAGE_DIVISOR && self.keep(simulation, stage, added) {
+                    cached = Some(executed);
+                }
+                if stage == CachedStage::Cluster {
+                    let is_cached = cached.is_some();
+                    return Ok(StartResult::Ready { is_cached });
+                }
+            }
+            if let Some(end) = simulation.step(observer)? {
+                return Ok(StartResult::Ended(end));
+            }
+        }
+        Ok(StartResult::Uncacheable)
+    }
+
+    /// Offers a stage that took `executed` instructions to the cache, and returns whether that has taken it.
+    fn keep(&self, simulation: &mut Simulation<'_>, stage: CachedStage, executed: u64) -> bool {
+        // If storing fails, the next run repeats the start-up.
+        if let Some((name, captures)) = self.key(stage).zip(self.resources.captures)
+            && self.cache.wants(executed)
+            && let Ok(run) = simulation.store(Some(captures))
+        {
+            self.cache.keep(&name, run);
+            return true;
+        }
+        false
+    }
+
+    /// Keeps the ready cluster in memory, for the other runs of this command.
+    fn hold(&self, simulation: &mut Simulation<'_>) {
+        if let Some(name) = self.key(CachedStage::Cluster)
+            && let Ok(run) = simulation.store(self.resources.captures)
+        {
+            self.cache.hold(&name_in_memory(&name, self.images), &run);
         }
     }
 }
 
-/// A cluster at the time at which all nodes became ready, with the events that led there.
+/// A cluster at the latest cached stage of its start-up, with the events that led there.
 pub struct CachedStart {
     /// The restored cluster.
     pub world: World,
@@ -142,204 +261,15 @@ impl CachedStart {
         tape: &Tape,
         resources: HostResources<'_>,
     ) -> Option<Self> {
-        let name = cache_key(plan, images, tape)?;
-        let (world, run) = restore((cache, &name), plan, images, tape, resources)?;
-        Some(Self {
-            world,
-            log: run.log,
-        })
-    }
-}
-
-/// Loads the cached ready snapshot of a plan, and creates a world from it. Returns `None` on a
-/// cache miss.
-pub fn load_ready_snapshot(
-    cache: &dyn ReadyCache,
-    plan: &Plan,
-    images: &[NodeImage],
-    tape: &Tape,
-    resources: HostResources<'_>,
-) -> Option<(World, ReadySnapshot)> {
-    let name = cache_key(plan, images, tape)?;
-    let (world, run) = restore((cache, &name), plan, images, tape, resources)?;
-    Some((world, run.as_ready()))
-}
-
-/// A ready cluster that is not in the cache yet. Writing it can wait until a run needs it.
-pub struct UncachedStart {
-    name: String,
-    run: StoredRun,
-    executed: u64,
-}
-
-impl UncachedStart {
-    /// Starts a cluster, unless the cache has it. A run of the same cluster needs the packets of its start,
-    /// so `resources` must have a directory for captures. The inner error is the run's outcome if it
-    /// ended or was stopped before the cluster was ready.
-    pub(crate) fn run(
-        cache: &dyn ReadyCache,
-        plan: &Plan,
-        images: &[NodeImage],
-        tape: &Tape,
-        resources: &HostResources<'_>,
-        observer: &mut dyn RunObserver,
-    ) -> Result<Result<Option<Self>, Box<RunOutcome>>, RunError> {
-        let is_new = |name: &String| {
-            cache.held(&name_in_memory(name, images)).is_none() && cache.find(name).is_none()
-        };
-        let Some(name) = cache_key(plan, images, tape).filter(is_new) else {
-            return Ok(Ok(None));
-        };
-        let world = cluster::world(plan, images, tape, resources.clone())?;
-        let mut simulation = Simulation::new(RunSetup {
+        let cluster = CachedCluster {
+            cache,
             plan,
+            images,
             tape,
-            recorded: None,
-            world,
-        });
-        let mut started = None;
-        simulation.event_batches = Some(Vec::new());
-        let keep = |simulation: &mut Simulation<'_>| {
-            let executed = simulation.world.executed();
-            let stored = simulation.store(resources.captures);
-            started = stored.ok().map(|run| Self {
-                name,
-                run,
-                executed,
-            });
+            resources,
         };
-        Ok(match start(&mut simulation, keep, observer)? {
-            None => Ok(started),
-            Some(end) => Err(Box::new(simulation.conclude(end)?.0)),
-        })
-    }
-
-    pub(crate) fn snapshot(&self) -> ReadySnapshot {
-        self.run.as_ready()
-    }
-
-    /// Stores the snapshot, if the cache wants it.
-    pub fn offer_to(self, cache: &dyn ReadyCache) {
-        if cache.wants(self.executed) {
-            cache.keep(&self.name, self.run);
-        }
-    }
-}
-
-/// Runs from power-on for as long as the simulation logs its events, and calls `keep` if all nodes become
-/// ready by then. Returns how the run ended if it did so before.
-fn start(
-    simulation: &mut Simulation<'_>,
-    keep: impl FnOnce(&mut Simulation<'_>),
-    observer: &mut dyn RunObserver,
-) -> Result<Option<RunEndReason>, RunError> {
-    simulation.deliver_events();
-    let mut logged_bytes = 0;
-    while let Some(last) = simulation
-        .event_batches
-        .as_ref()
-        .and_then(|batches| batches.last())
-    {
-        logged_bytes += last.approximate_bytes();
-        if simulation.controller.becomes_ready() {
-            keep(simulation);
-            break;
-        }
-        if logged_bytes > MAX_STARTUP_BATCH_BYTES {
-            break;
-        }
-        if let Some(end) = simulation.step(observer)? {
-            return Ok(Some(end));
-        }
-    }
-    simulation.event_batches = None;
-    Ok(None)
-}
-
-/// The cache key: a hash of every input that affects the run until all nodes are ready. Returns
-/// `None` if a node runs on KVM, whose behavior also depends on the host.
-fn cache_key<'i>(plan: &Plan, images: &'i [NodeImage], tape: &Tape) -> Option<String> {
-    // Name every field, so that a new one does not compile until it is classified.
-    let Plan {
-        format,
-        model,
-        node_sets,
-        networks,
-        nodes,
-        ready,
-        run:
-            RunSpec {
-                hash_every_ns,
-                duration_ns: _,
-                seed_first: _,
-                seed_last: _,
-                stop_on_failure: _,
-                wall_limit_ns: _,
-                forks: _,
-                // Covered by the tape.
-                decisions: _,
-                redraws: _,
-            },
-        // Covered by the boot images.
-        guests: _,
-        settings: _,
-        // These matter only after start-up, or only to readers.
-        name: _,
-        variant: _,
-        description: _,
-        tags: _,
-        faults: _,
-        properties: _,
-        explore: _,
-        shard: _,
-        optional: _,
-        suite: _,
-    } = plan;
-    let exact = nodes.iter().all(|node| node.engine != EngineSetting::Kvm);
-    if !exact {
-        return None;
-    }
-    let links = networks.iter().flat_map(|network| &network.links);
-    let ends = links.map(|link| (node_sets.get(&link.from), node_sets.get(&link.to)));
-    // The nodes of the suite are still off, so editing a test keeps the snapshot.
-    let inputs = |(node, image): (&NodeSpec, &'i NodeImage)| match node.runs_suite {
-        true => Err(image.disks.len()),
-        false => Ok(boot_inputs(image)),
-    };
-    let images = Vec::from_iter(nodes.iter().zip(images).map(inputs));
-    let parts = (
-        (
-            crate::run::build_id(),
-            format,
-            model,
-            tape.boot_tape(),
-            hash_every_ns,
-            ready,
-        ),
-        (nodes, networks, ends.collect::<Vec<_>>(), images),
-    );
-    let text = serde_json::to_vec(&parts).ok()?;
-    Some(format!("{:.32}", blake3::hash(&text).to_hex()))
-}
-
-/// The hashes of a node's boot image, as part of the cache key.
-#[derive(Serialize)]
-struct BootInputs<'a> {
-    kernel: &'a str,
-    initrd: &'a str,
-    cmdline: &'a str,
-    identity: Option<&'a [u8]>,
-    disks: Vec<Option<String>>,
-}
-
-fn boot_inputs(image: &NodeImage) -> BootInputs<'_> {
-    // The plan covers the disks' sizes and settings.
-    let disk = |disk: &DiskImage| disk.content.hash();
-    BootInputs {
-        kernel: &image.kernel_hash,
-        initrd: &image.initrd_hash,
-        cmdline: &image.cmdline,
-        identity: image.identity.as_deref(),
-        disks: image.disks.iter().map(disk).collect(),
+        let (world, StoredRun { log, .. }) = (cluster.restore(CachedStage::Cluster))
+            .or_else(|| cluster.restore(CachedStage::Servers))?;
+        Some(Self { world, log })
     }
 }

@@ -212,9 +212,5 @@ pub(crate) fn resume_run(
     let mut simulation = Simulation::new(setup);
     tracing::info!(at_ns = simulation.now(), "resuming from a snapshot");
     simulation.replay_log(log)?;
-    loop {
-        if let Some(end) = simulation.step(observer)? {
-            return simulation.finish(end);
-        }
-    }
+    simulation.run_to_end(observer)
 }

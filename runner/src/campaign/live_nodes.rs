@@ -1,0 +1,113 @@
+//! What the user sees of the nodes of a run before it has ended: their console files, and the nodes that are
+//! not ready yet.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::path::PathBuf;
+
+use chaosrun_judge::report::secrets;
+use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::model::NodeSpec;
+use chaosrun_outcome::outcome::text::line;
+use chaosrun_simulator::run::NodeOutput;
+
+use super::context::Campaign;
+use super::event::CampaignEvent;
+use super::output::{OutputDir, console_name};
+
+/// A status names this many nodes, each with this many characters of its last line.
+const MAX_NAMED_NODES: usize = 3;
+const MAX_LINE_CHARS: usize = 60;
+
+pub(super) struct LiveNodes<'a> {
+    campaign: &'a Campaign,
+    consoles: Vec<LiveConsole<'a>>,
+    unready: Vec<usize>,
+    /// Whether each line also becomes an event.
+    emits_lines: bool,
+}
+
+struct LiveConsole<'a> {
+    node: &'a str,
+    file: Option<PathBuf>,
+    /// The lines that the file lacks.
+    pending: String,
+    /// The bytes that the file may still take.
+    room: u64,
+    last_line: String,
+}
+
+impl<'a> LiveNodes<'a> {
+    pub fn new(campaign: &'a Campaign, plan: &'a Plan, emits_lines: bool) -> Self {
+        let console = |node: &'a NodeSpec| LiveConsole {
+            node: &node.name,
+            file: None,
+            pending: String::new(),
+            room: node.console.limit_bytes,
+            last_line: String::new(),
+        };
+        Self {
+            campaign,
+            consoles: plan.nodes.iter().map(console).collect(),
+            unready: Vec::new(),
+            emits_lines,
+        }
+    }
+
+    /// Writes the consoles to `dir` from now on. Errors are ignored here, because they recur when the run's
+    /// files are written.
+    pub fn write_to(&mut self, dir: &OutputDir) {
+        for console in &mut self.consoles {
+            console.file = dir.write_text(&console_name(console.node), "").ok();
+        }
+    }
+
+    pub fn hear(&mut self, output: NodeOutput) {
+        self.unready = output.unready;
+        for (node, line) in output.lines {
+            let console = &mut self.consoles[node];
+            if self.emits_lines {
+                let (node, line) = (console.node, &*line);
+                self.campaign.emit(CampaignEvent::Console { node, line });
+            }
+            console.room = console.room.saturating_sub(line.len() as u64 + 1);
+            if console.file.is_some() && console.room > 0 {
+                console.pending.extend([&line, "\n"]);
+            }
+            if !line.trim().is_empty() {
+                console.last_line = line;
+            }
+        }
+    }
+
+    /// Appends the new lines to the files.
+    pub fn flush(&mut self) {
+        for console in &mut self.consoles {
+            let lines = std::mem::take(&mut console.pending);
+            if let Some(file) = console.file.as_ref().filter(|_| !lines.is_empty()) {
+                let masked = secrets::registered().bytes(lines.as_bytes());
+                let file = OpenOptions::new().append(true).open(file);
+                let _ = file.and_then(|mut file| file.write_all(&masked));
+            }
+        }
+    }
+
+    /// The nodes that are not ready, each with its last line. Empty if there are none.
+    pub fn describe_unready(&self) -> String {
+        let describe = |node: &usize| {
+            let LiveConsole {
+                node, last_line, ..
+            } = &self.consoles[*node];
+            // A secret must be masked before the line is cut.
+            match &*line(secrets::registered().text(last_line).trim(), MAX_LINE_CHARS) {
+                "" => (*node).to_owned(),
+                last_line => format!("{node} \"{last_line}\""),
+            }
+        };
+        let named = Vec::from_iter(self.unready.iter().take(MAX_NAMED_NODES).map(describe));
+        match self.unready.len() - named.len() {
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
+}
