@@ -113,7 +113,7 @@ impl BatchObserver for BatchMonitor<'_> {
         }
         self.emit(CampaignEvent::RunStarted { run });
         let mut state = self.state(run);
-        state.nodes = Some(nodes).filter(|_| !self.options.quiet);
+        state.nodes = (!self.options.quiet).then_some(nodes);
         state.started = Some(clock::now());
         state.last_event = Duration::ZERO;
         state.timing.started_unix_ms = clock::unix_ms();
