@@ -99,7 +99,8 @@ impl<'a> LiveNodes<'a> {
                 node, last_line, ..
             } = &self.consoles[*node];
             // A secret must be masked before the line is cut.
-            match &*line(secrets::registered().text(last_line).trim(), MAX_LINE_CHARS) {
+            let masked = secrets::registered().text(last_line);
+            match &*line(without_time(&masked), MAX_LINE_CHARS) {
                 "" => (*node).to_owned(),
                 last_line => format!("{node} \"{last_line}\""),
             }
@@ -108,6 +109,30 @@ impl<'a> LiveNodes<'a> {
         match self.unready.len() - named.len() {
             0 => named.join(", "),
             more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
+}
+
+/// A line without its leading timestamp, which would take most of the room.
+fn without_time(line: &str) -> &str {
+    let is_time = |c: char| c.is_ascii_digit() || " -+:./,[]TZ".contains(c);
+    let prefix = &line[..line.len() - line.trim_start_matches(is_time).len()];
+    line[prefix.rfind(' ').unwrap_or(0)..].trim()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_timestamp_is_left_out() {
+        for (line, rest) in [
+            ("2024-01-01 00:00:03.705+00:00 [info] up", "[info] up"),
+            ("2024-01-01T00:00:03Z TLS is on", "TLS is on"),
+            ("[    0.086044] PCI: none", "PCI: none"),
+            ("Trying again", "Trying again"),
+        ] {
+            assert_eq!(without_time(line), rest);
         }
     }
 }
