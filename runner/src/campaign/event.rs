@@ -65,8 +65,8 @@ pub enum CampaignEvent<'a> {
         progress: RunProgress,
         /// Host time since it started.
         elapsed: Duration,
-        /// During its start-up, the nodes that are not ready, with their last console lines.
-        unready: &'a str,
+        /// Its virtual time and the nodes that are not ready, as text. Empty once all are ready.
+        start_status: &'a str,
     },
     /// A node has written a line to its console, in the first run of a batch or in the start-up of a search.
     #[non_exhaustive]

@@ -9,6 +9,7 @@ use chaosrun_judge::report::secrets;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::model::NodeSpec;
 use chaosrun_outcome::outcome::text::line;
+use chaosrun_outcome::outcome::time::seconds_millis;
 use chaosrun_simulator::run::NodeOutput;
 
 use super::context::Campaign;
@@ -92,8 +93,8 @@ impl<'a> LiveNodes<'a> {
         }
     }
 
-    /// The nodes that are not ready, each with its last line. Empty if there are none.
-    pub fn describe_unready(&self) -> String {
+    /// The virtual time of a start-up, and the nodes that are not ready, each with its last line.
+    pub fn start_status(&self, now_ns: u64) -> String {
         let describe = |node: &usize| {
             let LiveConsole {
                 node, last_line, ..
@@ -106,10 +107,14 @@ impl<'a> LiveNodes<'a> {
             }
         };
         let named = Vec::from_iter(self.unready.iter().take(MAX_NAMED_NODES).map(describe));
-        match self.unready.len() - named.len() {
-            0 => named.join(", "),
-            more => format!("{} and {more} more", named.join(", ")),
+        let mut status = format!("at {} s", seconds_millis(now_ns));
+        if !named.is_empty() {
+            status += &format!(", not ready: {}", named.join(", "));
         }
+        if let more @ 1.. = self.unready.len() - named.len() {
+            status += &format!(" and {more} more");
+        }
+        status
     }
 }
 

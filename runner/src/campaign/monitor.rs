@@ -140,7 +140,8 @@ impl BatchObserver for BatchMonitor<'_> {
         }
         state.last_event = elapsed;
         state.nodes.iter_mut().for_each(LiveNodes::flush);
-        let unready = state.nodes.as_ref().map(LiveNodes::describe_unready);
+        let starting = state.nodes.as_ref().filter(|_| progress.ready_ns.is_none());
+        let start_status = starting.map(|nodes| nodes.start_status(progress.now_ns));
         drop(state);
         if elapsed > self.wall_limit {
             return Some("its `wall-limit` was reached".to_owned());
@@ -149,7 +150,7 @@ impl BatchObserver for BatchMonitor<'_> {
             run,
             progress,
             elapsed,
-            unready: &unready.unwrap_or_default(),
+            start_status: &start_status.unwrap_or_default(),
         });
         None
     }

@@ -123,9 +123,9 @@ impl EventPrinter {
                 run,
                 progress,
                 elapsed,
-                unready,
+                start_status,
             } => {
-                with_batch(&|batch| batch.advance(run, &progress, elapsed, unready));
+                with_batch(&|batch| batch.advance(run, &progress, elapsed, start_status));
             }
             CampaignEvent::Console { node, line } if self.displays.follows_consoles => {
                 // A secret must be masked before the line is cut.
@@ -221,11 +221,7 @@ impl BatchDisplay {
         self.bars.insert(run, bar);
     }
 
-    fn advance(&self, run: usize, progress: &RunProgress, elapsed: Duration, unready: &str) {
-        let mut start_status = format!("at {} s", seconds_millis(progress.now_ns));
-        if !unready.is_empty() {
-            start_status += &format!(", not ready: {unready}");
-        }
+    fn advance(&self, run: usize, progress: &RunProgress, elapsed: Duration, start_status: &str) {
         if let Some(heartbeat) = &self.heartbeat {
             heartbeat.set_status(match progress.ready_ns {
                 Some(ready_ns) => format!(
@@ -241,7 +237,7 @@ impl BatchDisplay {
         };
         let mips = u128::from(progress.instructions) / elapsed.as_micros().max(1);
         let Some(ready_ns) = progress.ready_ns else {
-            return bar.set_message(start_status);
+            return bar.set_message(start_status.to_owned());
         };
         let (done, whole) = (progress.now_ns - ready_ns, progress.end_ns - ready_ns);
         bar.set_position(

@@ -3,7 +3,6 @@
 use std::fs;
 use std::time::Instant;
 
-use chaosrun_outcome::outcome::time::seconds_millis;
 use chaosrun_simulator::executor::{ClusterSpec, ExecutorError, StopCheck};
 use chaosrun_simulator::run::{NodeOutput, RunObserver, RunOutcome, RunProgress};
 
@@ -60,12 +59,8 @@ impl RunObserver for StartObserver<'_> {
         if self.shown.elapsed() >= PROGRESS_INTERVAL {
             self.shown = clock::now();
             self.nodes.flush();
-            let time = format!("at {} s", seconds_millis(progress.now_ns));
-            self.campaign
-                .set_step_status(&match &*self.nodes.describe_unready() {
-                    "" => time,
-                    unready => format!("{time}, not ready: {unready}"),
-                });
+            let status = self.nodes.start_status(progress.now_ns);
+            self.campaign.set_step_status(&status);
         }
         (self.stop)()
     }
