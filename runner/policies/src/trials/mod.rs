@@ -461,7 +461,10 @@ impl TrialPolicy {
             TrialFault::Wait => Some(HeldFault::wait(node, cx)),
             TrialFault::RESTART | TrialFault::Stack(_) if self.recorder.is_stack => {
                 let aim = step.map_or(TrialAim::Leader, |it| self.steps[it].aim);
-                stack::strike(fault, (node, aim), self.pace.rests.longest_start_ns, cx)
+                // Only the first trials choose their own requests.
+                let is_early_trial = !self.aimed.is_empty();
+                let start_ns = self.pace.rests.longest_start_ns;
+                stack::strike(fault, (node, aim), start_ns, is_early_trial, cx)
             }
             TrialFault::Stack(_) => return,
             _ => strike::strike(fault, node, false, cx),

@@ -138,7 +138,6 @@ pub struct SeenRequest {
     /// The most times in a row that it was repeated without a delay, while requests got errors.
     pub retries: u32,
     /// Whether its method, statement or command is known to change nothing.
-    #[serde(default)]
     pub only_reads: bool,
 }
 

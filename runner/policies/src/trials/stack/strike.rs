@@ -16,7 +16,7 @@ use crate::schedule::hold;
 use crate::trials::strike::{Ending, HeldFault, can_hit, longest_ns};
 use crate::trials::{MS, STREAM, TrialAim, TrialFault};
 
-/// The timeouts of requests that services commonly use, in milliseconds.
+/// The timeouts of requests that services commonly use, in milliseconds and in ascending order.
 const TIMEOUTS_MS: [u64; 6] = [1_000, 1_000, 1_000, 2_000, 3_000, 5_000];
 /// The time after such a timeout in which a retry does its work.
 const RETRY_MS: (u64, u64) = (300, 900);
@@ -36,7 +36,11 @@ const STATUSES: [u16; 6] = [500, 502, 503, 503, 504, 429];
 
 /// Draws a time that covers a timeout and the start of a retry.
 fn draw_timeout(stream: &mut Stream) -> u64 {
-    let timeout_ms = TIMEOUTS_MS[stream.below(TIMEOUTS_MS.len() as u64) as usize];
+    draw_timeout_among(&TIMEOUTS_MS, stream)
+}
+
+fn draw_timeout_among(timeouts_ms: &[u64], stream: &mut Stream) -> u64 {
+    let timeout_ms = timeouts_ms[stream.below(timeouts_ms.len() as u64) as usize];
     (timeout_ms + stream.range(RETRY_MS.0, RETRY_MS.1)) * MS
 }
 
@@ -53,11 +57,13 @@ pub(in crate::trials) fn draw_length(fault: TrialFault, stream: &mut Stream) -> 
 }
 
 /// Starts a fault of a stack's class, or a graceful restart, if it can start. A service takes up to
-/// `start_ns` to start.
+/// `start_ns` to start. The load goes on while a request waits, so the first trials outlast only the shortest
+/// timeout.
 pub(in crate::trials) fn strike(
     fault: TrialFault,
     (node, aim): (usize, TrialAim),
     start_ns: u64,
+    is_early_trial: bool,
     cx: &mut PolicyContext<'_, '_>,
 ) -> Option<HeldFault> {
     let (generator, kind) = fault.generator(cx.plan, node)?;
@@ -93,7 +99,10 @@ pub(in crate::trials) fn strike(
         (TrialFault::Stack(StackFault::ClockStep), _) => (strike.step_date()?, Ending::Time),
         (TrialFault::Stack(StackFault::SplitMessages), _) => (strike.split()?, Ending::Time),
         (TrialFault::Stack(StackFault::SlowLookup), _) => (strike.hold_call()?, Ending::Time),
-        (TrialFault::Stack(own), _) => strike.hit_request(own)?,
+        (TrialFault::Stack(own), _) if is_early_trial => {
+            strike.hit_request(own, &TIMEOUTS_MS[..1])?
+        }
+        (TrialFault::Stack(own), _) => strike.hit_request(own, &TIMEOUTS_MS)?,
         _ => (strike.stop(strike.cx.plan.stop_grace_ns(node))?, stop),
     };
     let is_open = matches!(ending, Ending::Stop(_) | Ending::Reply { .. });
@@ -205,7 +214,7 @@ impl StackStrike<'_, '_, '_> {
         self.start(self.node, FaultEffect::Operation(split), Some(SPLIT_NS))
     }
 
-    fn hit_request(&mut self, fault: StackFault) -> Option<(u64, Ending)> {
+    fn hit_request(&mut self, fault: StackFault, timeouts_ms: &[u64]) -> Option<(u64, Ending)> {
         use StackFault::{
             Conflict, FailedReply, LateReply, LateRequest, LostReply, LostRequest, Overload,
         };
@@ -220,7 +229,7 @@ impl StackStrike<'_, '_, '_> {
             port: None,
         };
         let stream = self.cx.stream(STREAM);
-        let timeout_ns = draw_timeout(stream);
+        let timeout_ns = draw_timeout_among(timeouts_ms, stream);
         let statuses = STATUSES.len() as u64 - u64::from(fault == FailedReply);
         let action = match fault {
             LostRequest | LostReply => OperationAction::ConnectionReset { connection },
