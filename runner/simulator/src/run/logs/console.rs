@@ -1,5 +1,6 @@
 //! Splitting of a node's console output into lines, for pattern matching and the event log.
 
+use crate::outcome::text::cut;
 use crate::property::checker::ConsoleLine;
 use crate::property::lines::LineSplitter;
 
@@ -70,10 +71,12 @@ fn is_recorded(line: &ConsoleLine<'_>) -> bool {
     line.ended && !line.continued
 }
 
-/// The text to log for this piece of a line, if any.
+/// The text to log for this piece of a line, if any. A cut is marked, so that a part of a secret is masked.
 pub(crate) fn recorded_text(line: &ConsoleLine<'_>) -> Option<String> {
-    let end = line.text.floor_char_boundary(MAX_RECORDED_BYTES);
-    is_recorded(line).then(|| line.text[..end].to_owned())
+    let mut text = is_recorded(line).then(|| line.text.to_owned())?;
+    cut(&mut text, MAX_RECORDED_BYTES);
+    text.shrink_to_fit();
+    Some(text)
 }
 
 #[cfg(test)]
@@ -95,7 +98,7 @@ mod tests {
             Some(crate::property::lines::IDLE_FLUSH_NS)
         );
         console.end(|line| seen.extend(recorded_text(line)));
-        assert_eq!(seen[0].len(), MAX_RECORDED_BYTES);
+        assert_eq!(seen[0], "x".repeat(MAX_RECORDED_BYTES) + "…");
         assert_eq!(seen[1..], ["one", "two", "thr\u{e9}"]);
         assert_eq!((console.count(), console.bytes()), (4, 100_015));
         console.end(|_| panic!("the line was already terminated"));
