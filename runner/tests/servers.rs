@@ -166,6 +166,21 @@ fn postgresql_with_few_seeds() {
 }
 
 #[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_lost_commit_of_postgresql_is_minimized_in_a_few_runs() {
+    let out = ScratchDir::new();
+    let mut command = program::command();
+    command.arg("explore").arg(scenario("services/postgresql"));
+    command.args(["-E", "scenario(asynchronous-commit,buffers=32MB)"]);
+    command.args(["--stop-after=1", "--jobs=1", "--out"]);
+    let output = command.arg(out.path()).output().unwrap();
+    let text = output_text(&output);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    let claim = regex::Regex::new(r"needs 1 of \d+ faults .*\(\d runs tried\)").unwrap();
+    assert!(claim.is_match(&text), "{text}");
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn postgresql() {
     assert_service("postgresql", "asynchronous-commit", "✗ history");

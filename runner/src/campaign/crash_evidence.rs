@@ -189,15 +189,17 @@ impl CrashReplayer<'_> {
             .find(|it| it.faults.iter().any(|fault| fault.name == crash.source))?;
         block.trigger = FaultTrigger::Call(trigger);
         let run = |probe: Option<&SharedProbe<SyncInjector>>| {
-            let mut setup = self.setup(&plan)?;
-            setup
-                .world
-                .set_probe(crash.node, probe.and_then(SharedProbe::handle));
-            let outcome = chaosrun_simulator::run::run(
-                setup,
-                &mut ReplayInterrupter(self.campaign.start_running()),
-            )
-            .ok()?;
+            let probe = probe.and_then(SharedProbe::handle);
+            let observer = &mut ReplayInterrupter(self.campaign.start_running());
+            let outcome = if let Some(mut start) = self.cached_start(1) {
+                start.world.set_probe(crash.node, probe);
+                start.run(&plan, &self.tape, observer)
+            } else {
+                let mut setup = self.setup(&plan)?;
+                setup.world.set_probe(crash.node, probe);
+                chaosrun_simulator::run::run(setup, observer)
+            };
+            let outcome = outcome.ok()?;
             (outcome.faults == original.faults).then_some(outcome.results)
         };
         let probe = SharedProbe::new(SyncInjector::new(at_ns, thread, &advice.paths));

@@ -2,6 +2,7 @@
 
 mod passes;
 mod suspects;
+mod tester;
 
 use std::path::{Path, PathBuf};
 

@@ -152,7 +152,7 @@ impl CrashBurst {
         minimized: &mut Minimized,
         reproduces: CandidateTester<'_, E>,
     ) -> Result<(), E> {
-        if minimized.difference.faults.iter().flatten().count() <= MAX_CRASHES {
+        if !Self::may_reduce(minimized) {
             return Ok(());
         }
         let candidates: Vec<Reproducer> = self.candidates(template).take(MAX_CANDIDATES).collect();
@@ -172,6 +172,11 @@ impl CrashBurst {
             }
         }
         Ok(())
+    }
+
+    /// Whether a result has more faults than a burst.
+    pub fn may_reduce(minimized: &Minimized) -> bool {
+        minimized.difference.faults.iter().flatten().count() > MAX_CRASHES
     }
 
     /// An endless sequence of candidates with only the burst's crashes, and the seed and duration

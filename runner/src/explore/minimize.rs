@@ -8,6 +8,7 @@
 //! inferred: a step is accepted only if a run violates the same property.
 
 mod frugal;
+mod likely;
 mod spans;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use super::reproducer::{Reproducer, ScheduledFault, has_source};
 use super::shrink::{plainer_triggers, shrink, with_roles};
 
 pub use self::frugal::{minimize_frugally, single_fault_candidates};
+pub use self::likely::likely_candidates;
 pub use self::spans::DenseLayout;
 
 /// Samples are drawn from this many of the last faults. Removals are retimed only with at most this
@@ -226,30 +228,22 @@ pub fn minimize<E>(
         None => minimizer.sample_last_faults(&from)?,
         last => last,
     };
-    let mut best = minimizer.remove_faults(sample.unwrap_or(from))?;
-    let complete = !minimizer.stats.out_of_budget;
-    best = minimizer.remove_forks(best)?;
-    while let Some(simpler) = minimizer.first_failing(&shrink(&best))? {
-        best = simpler;
-    }
-    best = minimizer.round_times(best)?;
-    for index in 0..best.faults.as_ref().map_or(0, Vec::len) {
-        best = minimizer
-            .first_failing(&plainer_triggers(&best, index))?
-            .unwrap_or(best);
-    }
-    let each = (0..best.faults.as_ref().map_or(0, Vec::len)).map(Some);
-    for only in [None].into_iter().chain(each) {
-        best = minimizer
-            .first_failing(&with_roles(&best, only))?
-            .unwrap_or(best);
-    }
-    Ok(Some(Minimized {
-        difference: best,
-        faults_before,
-        tried: minimizer.stats,
-        complete,
-    }))
+    minimizer
+        .finish(sample.unwrap_or(from), faults_before)
+        .map(Some)
+}
+
+/// Runs the last passes of [`minimize`] on a short reproducer that is known to fail.
+///
+/// # Errors
+/// Returns the tester's error.
+pub fn simplify<E>(
+    from: Reproducer,
+    faults_before: usize,
+    may_move: bool,
+    reproduces: CandidateTester<'_, E>,
+) -> Result<Minimized, E> {
+    Minimizer::new(&from, may_move, reproduces).finish(from, faults_before)
 }
 
 struct Minimizer<'a, E> {
@@ -292,6 +286,34 @@ impl<'a, E> Minimizer<'a, E> {
             }
         }
         Ok(None)
+    }
+
+    /// Removes what faults it can, and simplifies the rest.
+    fn finish(mut self, from: Reproducer, faults_before: usize) -> Result<Minimized, E> {
+        let mut best = self.remove_faults(from)?;
+        let complete = !self.stats.out_of_budget;
+        best = self.remove_forks(best)?;
+        while let Some(simpler) = self.first_failing(&shrink(&best))? {
+            best = simpler;
+        }
+        best = self.round_times(best)?;
+        for index in 0..best.faults.as_ref().map_or(0, Vec::len) {
+            best = self
+                .first_failing(&plainer_triggers(&best, index))?
+                .unwrap_or(best);
+        }
+        let each = (0..best.faults.as_ref().map_or(0, Vec::len)).map(Some);
+        for only in [None].into_iter().chain(each) {
+            best = self
+                .first_failing(&with_roles(&best, only))?
+                .unwrap_or(best);
+        }
+        Ok(Minimized {
+            difference: best,
+            faults_before,
+            tried: self.stats,
+            complete,
+        })
     }
 
     /// Runs have dozens of actions. So this tries without all of them, without all other faults, and then

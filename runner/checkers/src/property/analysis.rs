@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::check_result::{CheckResult, ObservationRef};
+use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::history::{ClientOperation, HistoryRecorder};
 use super::observation::Observation;
@@ -129,14 +129,9 @@ impl<A: HistoryAnalysis> HistoryChecker<A> {
         let kind = self.analysis.kind();
         let mut failed = CheckResult::fail(&self.name, kind, FindingKind::Invariant, &first.why);
         let involved = first.txns.iter().copied();
-        let latest = involved.max_by_key(|at| operations[*at].returned);
-        if let Some(last) = latest.map(|at| &operations[at]) {
-            let end = last.returned.unwrap_or(last.invoked);
-            failed = failed.observed_at(&ObservationRef {
-                seq: end.seq,
-                time_ns: end.time_ns,
-                node: Some(last.node.clone()),
-            });
+        let latest = involved.clone().max_by_key(|at| operations[*at].returned);
+        if let Some(last) = latest {
+            failed = failed.decided_by(operations, last, involved);
         }
         failed = failed
             .anomaly(first.name)

@@ -11,7 +11,7 @@ use crate::outcome::{
     PropertyOrigin, PropertyResult, RunEvent, TimelinePoint, Verdict,
 };
 
-use super::history::RecordedHistory;
+use super::history::{ClientOperation, RecordedHistory};
 use super::observation::{Observation, SourceLocation};
 
 /// Maximum size of one piece of evidence, in bytes.
@@ -62,6 +62,10 @@ pub struct CheckResult {
     /// Why the property failed. The results that releases up to eecdd3a2 have stored lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<FailureCause>,
+    /// If a history is wrong, the start of the last operation that the deciding one contradicts, such as a
+    /// lost write. The damage was probably done around then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contradicted_ns: Option<u64>,
 }
 
 impl CheckResult {
@@ -121,6 +125,7 @@ impl CheckResult {
             unreached: false,
             history: None,
             cause: None,
+            contradicted_ns: None,
         }
     }
 
@@ -179,6 +184,27 @@ impl CheckResult {
         self.at = Some(observation.point());
         self.seqs.push(observation.seq);
         self
+    }
+
+    /// Sets the result's time and node from the end of the `deciding` operation of a history. That
+    /// contradicts the other `involved` ones. Both are indices into `operations`.
+    #[must_use]
+    pub(super) fn decided_by(
+        mut self,
+        operations: &[ClientOperation],
+        deciding: usize,
+        involved: impl Iterator<Item = usize>,
+    ) -> Self {
+        let operation = &operations[deciding];
+        let others = involved.filter(|index| *index != deciding);
+        let latest = others.map(|index| operations[index].invoked).max();
+        self.contradicted_ns = Some(latest.unwrap_or(operation.invoked).time_ns);
+        let end = operation.returned.unwrap_or(operation.invoked);
+        self.observed_at(&ObservationRef {
+            seq: end.seq,
+            time_ns: end.time_ns,
+            node: Some(operation.node.clone()),
+        })
     }
 
     /// Sets the result's time, without a node.

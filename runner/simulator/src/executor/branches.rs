@@ -196,6 +196,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         }
         self.runner.observe_sites(false);
         self.runner.keep_rests(false);
+        self.runner.lists_suspects = false;
         self.runner.observed_edges = None;
         // A search's path can lead past a failure that it knows.
         self.runner.survives_failures = request.start_ns.is_some();
@@ -228,6 +229,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         self.runner.survives_failures = request.survives_failures;
         // Once the search has a failure, most further ones repeat it.
         let is_first_search = request.start_ns.is_some() && !request.survives_failures;
+        self.runner.lists_suspects = is_first_search;
         self.runner
             .keep_rests(is_first_search && self.spec.plan.is_tested_stack());
         let (mut result, end) = self.run_segment(&start, &request.segment, observer)?;

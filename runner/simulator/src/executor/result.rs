@@ -157,6 +157,7 @@ impl BranchResult {
             snapshot,
             verdicts,
             unchecked_reason,
+            instructions,
             ..
         } = outcome;
         if let Some(RunEndReason::Stopped(reason)) = end {
@@ -199,7 +200,7 @@ impl BranchResult {
             trial: runner.trial_record(),
             trial_marks: std::mem::take(&mut runner.trial_marks),
             causes: violated
-                .map(|one| (one.name.clone(), runner.describe_failure(one)))
+                .map(|one| (one.name.clone(), runner.describe_failure(one, instructions)))
                 .collect(),
             summary: BranchSummary {
                 at_ns,
@@ -215,7 +216,7 @@ impl BranchResult {
                 drawn: outcome.drawn,
                 crashes: outcome.crashes,
                 faults: outcome.faults,
-                instructions: outcome.instructions,
+                instructions,
                 steps: outcome.steps,
             },
         };

@@ -43,6 +43,8 @@ pub struct TrialBatchResult {
     pub found: Option<usize>,
     /// The instructions executed by the trials up to and including that one, or by all if there is none.
     pub instructions: u64,
+    /// The part of those that the last trial executed.
+    pub last_instructions: u64,
     /// Whether one of those trials could not be run, was [not fully checked](BranchResult::fully_checked), or
     /// left the property inconclusive.
     pub inconclusive: bool,
@@ -85,6 +87,7 @@ impl TrialBatchResult {
         let mut batch = Self {
             found: None,
             instructions: 0,
+            last_instructions: 0,
             inconclusive: false,
         };
         for (index, trial) in trials.iter().enumerate() {
@@ -94,9 +97,8 @@ impl TrialBatchResult {
             }
             let result = or_no_worker(responses.next().flatten())?;
             let violates = result.shows(property, symptom);
-            batch.instructions = batch
-                .instructions
-                .saturating_add(result.summary.instructions);
+            batch.last_instructions = result.summary.instructions;
+            batch.instructions = batch.instructions.saturating_add(batch.last_instructions);
             batch.inconclusive |= violates.is_none() || result.inconclusive.contains(property);
             if violates == Some(true) {
                 batch.found = Some(index);

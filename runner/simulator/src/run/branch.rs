@@ -24,7 +24,7 @@ use super::outside_changes::OutsideChangeProbe;
 use super::peaks::{PeakState, PeakTracker};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork, fault_account};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
-use super::suspects::RestSnapshots;
+use super::suspects::{RestSnapshots, SuspectedFaults, SuspicionBasis};
 use crate::host_memory::is_shortage;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
@@ -55,7 +55,9 @@ pub struct BranchRunner<'a> {
     /// Whether the next branch leaves a trail, and the trail that it may follow.
     pub(crate) leaves_trail: bool,
     pub(crate) earlier_trail: Option<Arc<RunTrail>>,
-    /// Set if the next branch is to find [suspects](Self::find_suspects).
+    /// Whether the failures of the next branch come with their suspects.
+    pub(crate) lists_suspects: bool,
+    /// Set if the next branch is to [bisect](Self::find_suspects) those.
     rests: Option<RestSnapshots<'a>>,
     /// One for each node, in an exhaustive search.
     exhaustive_probes: Vec<SharedProbe<ExhaustiveProbe>>,
@@ -124,6 +126,7 @@ impl<'a> BranchRunner<'a> {
             trial_marks: Vec::new(),
             leaves_trail: false,
             earlier_trail: None,
+            lists_suspects: false,
             rests: None,
             exhaustive_probes: Vec::new(),
         }
@@ -417,9 +420,26 @@ impl<'a> BranchRunner<'a> {
         self.plan
     }
 
-    /// Describes a violation in the last branch.
-    pub(crate) fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
-        self.simulation.controller.describe_failure(violation)
+    /// Describes a violation in the last branch, which has executed these `instructions`.
+    pub(crate) fn describe_failure(
+        &self,
+        violation: &CheckResult,
+        instructions: u64,
+    ) -> ObservedFailure {
+        let controller = &self.simulation.controller;
+        let timeline = |ready_ns| SuspectedFaults {
+            events: controller.fault_events(),
+            ready_ns,
+            quiet_ns: controller.executor().quiet_from_ns(),
+            span_ns: 0..controller.since_ready(),
+            basis: SuspicionBasis::Violation,
+            instructions,
+        };
+        let ready_ns = controller.ready_ns().filter(|_| self.lists_suspects);
+        ObservedFailure {
+            suspects: ready_ns.map(|ready_ns| timeline(ready_ns).around(violation)),
+            ..controller.describe_failure(violation)
+        }
     }
 
     /// What the trial of the last branch has recorded.

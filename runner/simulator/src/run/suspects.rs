@@ -1,8 +1,8 @@
-//! Finds the faults after which a stack's tests begin to fail.
+//! Finds the faults that have probably caused the failure of a timeline.
 //!
-//! The tests run only at the end of a timeline, but the damage they see is permanent. So a timeline keeps
-//! a snapshot from each time that the stack has recovered, and a bisection runs the tests on those. No fault
-//! is repeated for that, and no service restarts.
+//! Most violations have a time. But a stack's tests run only at the end of a timeline, and the damage they
+//! see is permanent. So such a timeline keeps a snapshot from each time that the stack has recovered, and a
+//! bisection runs the tests on those. No fault is repeated for that, and no service restarts.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -30,8 +30,49 @@ pub struct SuspectedFaults {
     pub ready_ns: u64,
     /// When the quiet period began.
     pub quiet_ns: u64,
-    /// The tests passed at its start, and failed at its end.
+    /// The time in which the damage was probably done.
     pub span_ns: Range<u64>,
+    /// How that span was found.
+    #[serde(default)]
+    pub basis: SuspicionBasis,
+    /// The cost of the timeline.
+    #[serde(default)]
+    pub instructions: u64,
+}
+
+/// What the span of [`SuspectedFaults`] stands for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SuspicionBasis {
+    /// A stack's tests passed at its start, and failed at its end.
+    #[default]
+    Bisection,
+    /// It leads from an operation of a history to the one that contradicts it.
+    Operations,
+    /// It is empty, and at the time of the violation.
+    Violation,
+}
+
+/// A timeline that has cost this many instructions, or a few CPU seconds, is not worth repeating.
+const COSTLY_INSTRUCTIONS: u64 = 1_000_000_000;
+
+impl SuspectedFaults {
+    /// Narrows the span of a whole timeline down to the time of a violation, if that has one.
+    #[must_use]
+    pub fn around(mut self, violation: &CheckResult) -> Self {
+        let since_ready = |ns: u64| ns.saturating_sub(self.ready_ns);
+        let at_ns = (violation.at.as_ref()).map_or(self.span_ns.end, |it| since_ready(it.vtime_ns));
+        let from_ns = violation.contradicted_ns.map(since_ready);
+        self.span_ns = from_ns.unwrap_or(at_ns).min(at_ns)..at_ns;
+        if from_ns.is_some() {
+            self.basis = SuspicionBasis::Operations;
+        }
+        self
+    }
+
+    /// Whether a run of the whole timeline costs more than a few short runs and their report.
+    pub fn is_costly(&self) -> bool {
+        self.basis == SuspicionBasis::Bisection || self.instructions >= COSTLY_INSTRUCTIONS
+    }
 }
 
 // Events hold JSON, which has no NaN.
@@ -59,20 +100,14 @@ impl<'a> RestSnapshots<'a> {
         Ok(())
     }
 
-    /// Adds suspects to the `failures` of the timeline that `simulation` has just ended, and leaves it in any
-    /// state. If the observer stops a run, the remaining failures get none.
+    /// Narrows down the suspects of the `failures` of the timeline that `simulation` has just ended, and
+    /// leaves it in any state. If the observer stops a run, the remaining failures keep theirs.
     pub fn bisect(
         self,
         simulation: &mut Simulation<'a>,
         failures: &mut BTreeMap<String, ObservedFailure>,
         observer: &mut dyn RunObserver,
     ) -> Result<(), RunError> {
-        let controller = &simulation.controller;
-        let quiet_ns = controller.executor().quiet_from_ns();
-        let Some(ready_ns) = controller.ready_ns() else {
-            return Ok(());
-        };
-        let events = controller.fault_events();
         let count = self.all.len();
         let mut results = BTreeMap::<usize, Vec<CheckResult>>::new();
         for (property, failure) in failures {
@@ -93,13 +128,12 @@ impl<'a> RestSnapshots<'a> {
                     _ => first = middle + 1,
                 }
             }
-            failure.suspects = failing.checked_sub(1).map(|passing| SuspectedFaults {
-                events: events.clone(),
-                ready_ns,
-                quiet_ns,
-                span_ns: self.all[passing].0
-                    ..self.all.get(failing).map_or(quiet_ns, |(at_ns, _)| *at_ns),
-            });
+            if let (Some(passing), Some(suspects)) = (failing.checked_sub(1), &mut failure.suspects)
+            {
+                let failed = self.all.get(failing);
+                suspects.span_ns = self.all[passing].0..failed.map_or(suspects.quiet_ns, |it| it.0);
+                suspects.basis = SuspicionBasis::Bisection;
+            }
         }
         Ok(())
     }

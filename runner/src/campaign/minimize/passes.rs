@@ -1,4 +1,4 @@
-//! Runs the minimizer's passes for one finding, within an instruction budget.
+//! Runs the minimizer's passes for one finding.
 //!
 //! Each candidate is rendered as a scenario and compiled, so only failures that a scenario file reproduces
 //! are accepted. Candidates with the same nodes run as trials from the ready cluster. Candidates with fewer
@@ -17,29 +17,30 @@ use chaosrun_outcome::outcome::text::short_line;
 use chaosrun_outcome::outcome::time::counted;
 use chaosrun_simulator::executor::runs::execute_runs;
 use chaosrun_simulator::executor::{
-    ClusterSpec, ExecutorError, RunExecutor, RunRequest, RunTask, TrialBatchResult, TrialExecutor,
-    TrialRequest,
+    ClusterSpec, ExecutorError, RunExecutor, RunRequest, RunTask, TrialExecutor, TrialRequest,
 };
 use chaosrun_simulator::run::RunOutcome;
+use chaosrun_simulator::run::suspects::{SuspectedFaults, SuspicionBasis};
 
 use super::suspects::spelled_out;
+use super::tester::BudgetedTester;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::recompile::compile_derived;
 use crate::campaign::remote::Dispatcher;
 use crate::campaign::variations::phase_start;
-use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
+use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::explore::burst::CrashBurst;
-use crate::explore::minimize::{BatchOutcome, DenseLayout, Minimized, minimize, minimize_frugally};
+use crate::explore::minimize::{
+    BatchOutcome, DenseLayout, Minimized, likely_candidates, minimize, minimize_frugally, simplify,
+};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
 
 /// The extra time that a trial gets to fail after its last fault, in nanoseconds.
 const EXTRA_TIME_NS: u64 = 1_000_000_000;
-/// The instruction budget of one stage, which takes about a minute.
-const INSTRUCTION_BUDGET: u64 = 12_000_000_000;
-/// The budget is raised if necessary to cover this many runs of the unminimized finding.
-const BUDGET_RUNS: u64 = 60;
+/// What a search spends on simplifying the likeliest faults of a costly timeline, in instructions.
+const SIMPLIFYING_BUDGET: u64 = 2_000_000_000;
 /// The maximum number of nodes whose removal is tried. Each takes up to two runs from power-on.
 const MAX_NODES_TRIED: usize = 8;
 
@@ -70,25 +71,25 @@ pub(in crate::campaign) fn minimize_finding(
     Ok(minimized)
 }
 
-struct FindingMinimizer<'a> {
-    campaign: &'a Campaign,
-    finding: &'a FindingCandidate<'a>,
+pub(super) struct FindingMinimizer<'a> {
+    pub campaign: &'a Campaign,
+    pub finding: &'a FindingCandidate<'a>,
     /// The finding's directory, to which the include paths of candidates are relative.
     dir: &'a Path,
     /// The symptom of the original failure, which every candidate must keep.
-    symptom: OnceLock<String>,
+    pub symptom: OnceLock<String>,
 }
 
-/// The timing of the original failure, which bounds the length of trials.
-struct FailureTiming {
-    /// When the property failed, in nanoseconds after the cluster was ready.
-    at_ns: u64,
+/// The timeline of a finding, with explicit faults if it has any.
+struct FailedRun {
+    reproducer: Reproducer,
+    suspects: SuspectedFaults,
     /// How long a trial continues after its last fault. `None` if trials must run to the end.
     tail_ns: Option<u64>,
 }
 
 impl FindingMinimizer<'_> {
-    fn must_stop(&self) -> bool {
+    pub fn must_stop(&self) -> bool {
         self.campaign.is_cancelled() || self.finding.deadline.has_passed()
     }
 
@@ -109,19 +110,15 @@ impl FindingMinimizer<'_> {
             return None;
         }
         let original = self.finding.unminimized();
-        let (from, timing, burst) = match &self.finding.suspects {
+        let suspects = match self.finding.suspects.clone() {
             Some(suspects) => {
                 self.symptom
                     .get_or_init(|| self.finding.signature.symptom.clone());
-                let timing = FailureTiming {
-                    at_ns: suspects.quiet_ns,
-                    tail_ns: None,
-                };
-                (spelled_out(self.finding, suspects), timing, None)
+                suspects
             }
             None => self.list_faults(&original)?,
         };
-        let minimized = self.run_passes(from, &timing, burst);
+        let minimized = self.run_passes(&self.failed_run(suspects)?);
         let minimized = minimized.unwrap_or_else(|error| {
             self.note_skipped(&error.to_string());
             None
@@ -146,16 +143,9 @@ impl FindingMinimizer<'_> {
         Some(minimized)
     }
 
-    /// Repeats the failure, and returns it with explicit faults, unless there is nothing to remove.
-    fn list_faults(
-        &self,
-        original: &Reproducer,
-    ) -> Option<(Reproducer, FailureTiming, Option<CrashBurst>)> {
-        let plan = self.finding.sweep.selected.plan();
-        let rerun = || self.run_from_power_on(original);
-        let (_, outcome) = self
-            .campaign
-            .waiting_for("repeating the failure to list its faults", rerun)?;
+    /// Repeats a failure whose faults the search has not kept.
+    fn list_faults(&self, original: &Reproducer) -> Option<SuspectedFaults> {
+        let outcome = self.repeat(original)?;
         let violation = CheckResult::violated(&outcome.results, &self.finding.property)?;
         let later = violation
             .other_symptoms()
@@ -163,34 +153,60 @@ impl FindingMinimizer<'_> {
         self.symptom
             .get_or_init(|| later.map_or_else(|| violation.symptom(), str::to_owned));
         let ready_ns = outcome.ready_ns?;
-        let at_ns = match &violation.at {
-            Some(point) if later.is_none() => point.vtime_ns,
-            _ => outcome.end_ns,
+        let end_ns = outcome.end_ns.checked_sub(ready_ns)?;
+        let latest_quiet_ns = original.latest_quiet_ns(self.finding.sweep.selected.plan());
+        let whole = SuspectedFaults {
+            quiet_ns: phase_start(&outcome.events, "quiet")
+                .map_or(latest_quiet_ns, |ns| ns - ready_ns),
+            events: outcome.events,
+            ready_ns,
+            span_ns: end_ns..end_ns,
+            basis: SuspicionBasis::Violation,
+            instructions: outcome.instructions,
         };
-        let at_ns = at_ns.checked_sub(ready_ns)?;
-        let mut faults = ScheduledFault::from_outcome(&outcome);
+        Some(match later {
+            Some(_) => whole,
+            None => whole.around(violation),
+        })
+    }
+
+    fn repeat(&self, original: &Reproducer) -> Option<RunOutcome> {
+        let rerun = || self.run_from_power_on(original);
+        let step = "repeating the failure to list its events";
+        Some(self.campaign.waiting_for(step, rerun)?.1)
+    }
+
+    /// Makes the faults of the failure explicit. Returns `None` if there is nothing to remove.
+    fn failed_run(&self, suspects: SuspectedFaults) -> Option<FailedRun> {
+        if suspects.basis == SuspicionBasis::Bisection {
+            return Some(FailedRun {
+                reproducer: spelled_out(self.finding, &suspects),
+                suspects,
+                tail_ns: None,
+            });
+        }
+        let plan = self.finding.sweep.selected.plan();
+        let (at_ns, quiet_ns) = (suspects.span_ns.end, suspects.quiet_ns);
+        let mut faults = ScheduledFault::from_events(&suspects.events, suspects.ready_ns);
         faults.retain(|fault| fault.at_ns <= at_ns);
-        let quiet_ns = phase_start(&outcome.events, "quiet")
-            .map_or(original.latest_quiet_ns(plan), |ns| ns - ready_ns);
         // A failure in the quiet period may need the whole run, so its trials are not shortened.
-        let tail_ns = match faults.last() {
-            Some(fault) if at_ns < quiet_ns => {
-                let delay_ns = at_ns - fault.at_ns;
-                Some(delay_ns + delay_ns / 4 + EXTRA_TIME_NS)
-            }
-            _ => None,
-        };
-        let mut from = original.clone();
+        let tail_ns = faults.last().filter(|_| at_ns < quiet_ns).map(|fault| {
+            let delay_ns = at_ns - fault.at_ns;
+            delay_ns + delay_ns / 4 + EXTRA_TIME_NS
+        });
+        let mut reproducer = self.finding.unminimized();
         if !faults.is_empty() {
             // The faults of a dense timeline can continue long after its failure.
             let latest_ns = (plan.faults.quiet_from_ns).max(at_ns.saturating_add(EXTRA_TIME_NS));
-            from = from.with_explicit_faults(plan, faults, quiet_ns.min(latest_ns));
-        } else if from.decisions.is_empty() && from.redraws.is_empty() {
+            reproducer = reproducer.with_explicit_faults(plan, faults, quiet_ns.min(latest_ns));
+        } else if reproducer.decisions.is_empty() && reproducer.redraws.is_empty() {
             return None;
         }
-        let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
-        let burst = burst.map(|burst| burst.with_events(&outcome.events, ready_ns));
-        Some((from, FailureTiming { at_ns, tail_ns }, burst))
+        Some(FailedRun {
+            reproducer,
+            suspects,
+            tail_ns,
+        })
     }
 
     fn note_skipped(&self, reason: &str) {
@@ -200,16 +216,10 @@ impl FindingMinimizer<'_> {
         ));
     }
 
-    /// Runs the three stages: the main passes, the crash burst, and the confirmation of the result.
-    fn run_passes(
-        &self,
-        from: Reproducer,
-        timing: &FailureTiming,
-        burst: Option<CrashBurst>,
-    ) -> Result<Option<Minimized>, ExecutorError> {
+    /// Runs the likeliest faults or else the main passes, and confirms the result.
+    fn run_passes(&self, run: &FailedRun) -> Result<Option<Minimized>, ExecutorError> {
         let sweep = self.finding.sweep;
-        let &FailureTiming { at_ns, tail_ns } = timing;
-        let Some(first) = self.trial(&from, tail_ns) else {
+        let Some(first) = self.trial(&run.reproducer, run.tail_ns) else {
             self.note_skipped("the scenario or its images have changed since the run");
             return Ok(None);
         };
@@ -235,44 +245,103 @@ impl FindingMinimizer<'_> {
         if dense.is_some() {
             local.share_beginnings();
         }
-        let suspected = self.finding.suspects.as_ref().map(|it| it.span_ns.clone());
         let mut tester =
             BudgetedTester::new(self, Dispatcher::new(sweep.site.fleet(), spec, &mut local));
-        let mut test =
-            |batch: &[Reproducer]| tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome);
-        let mut minimized = match tail_ns {
-            None if (plan.has_checks() || suspected.is_some()) && from.faults.is_some() => {
-                minimize_frugally(
-                    from,
-                    plan.run.duration_ns - plan.faults.quiet_from_ns,
-                    suspected,
-                    &mut test,
-                )?
-            }
-            _ => minimize(from, tail_ns.is_some(), dense.as_ref(), &mut test)?,
+        let mut minimized = match self.try_likeliest_faults(run, &mut tester)? {
+            Some(minimized) => Some(minimized),
+            None => self.remove_faults(run, dense.as_ref(), &mut tester)?,
         };
-        if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
-            let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
-            burst.reduce(&self.finding.unminimized(), minimized, &mut |batch| {
-                tester.test(batch, tail_ns, 2).map(|(outcome, _)| outcome)
-            })?;
-        }
         if let Some(minimized) = &mut minimized {
             // These runs decide whether the result is called minimal, so they are not shortened.
             minimized.confirm(|batch| tester.test(batch, None, 3))?;
         }
         drop(tester);
         if minimized.is_none() && !campaign.is_cancelled() {
-            self.note_skipped(
-                "the property did not fail when the same faults were injected at fixed times",
-            );
+            self.note_skipped(match self.must_stop() {
+                true => "the time was up",
+                false => {
+                    "the property did not fail when the same faults were injected at fixed times"
+                }
+            });
+        }
+        Ok(minimized)
+    }
+
+    /// Tries the faults around the time of the damage alone, if the whole timeline is costly to run.
+    fn try_likeliest_faults(
+        &self,
+        run: &FailedRun,
+        tester: &mut BudgetedTester<'_>,
+    ) -> Result<Option<Minimized>, ExecutorError> {
+        let plan = self.finding.sweep.selected.plan();
+        // Other properties could fail merely because a short run gives them less time.
+        let may_shorten = run.tail_ns.is_some() || run.suspects.basis == SuspicionBasis::Operations;
+        if !may_shorten || !run.suspects.is_costly() || plan.ends_with_workload() {
+            return Ok(None);
+        }
+        let quiet_ns = plan.run.duration_ns - plan.faults.quiet_from_ns;
+        let candidates = likely_candidates(&run.reproducer, &run.suspects.span_ns, quiet_ns);
+        if candidates.is_empty() {
+            return Ok(None);
+        }
+        let (BatchOutcome::Reproduces(found), _) = tester.run(&candidates, None)? else {
+            return Ok(None);
+        };
+        // `chaosrun minimize` goes on, for example to make a regression test.
+        let limit = tester.spent() + SIMPLIFYING_BUDGET;
+        let is_search = self.finding.from_search;
+        let mut test = |batch: &[Reproducer]| match is_search {
+            true => tester.test_up_to(batch, limit),
+            false => tester.test(batch, None, 1).map(|(outcome, _)| outcome),
+        };
+        let faults_before = run.reproducer.faults.as_ref().map_or(0, Vec::len);
+        let (short, may_move) = (candidates[found].clone(), run.tail_ns.is_some());
+        let mut minimized = simplify(short, faults_before, may_move, &mut test)?;
+        minimized.tried.runs += found + 1;
+        Ok(Some(minimized))
+    }
+
+    /// Runs the main passes, and then those for a burst of crashes.
+    fn remove_faults(
+        &self,
+        run: &FailedRun,
+        dense: Option<&DenseLayout>,
+        tester: &mut BudgetedTester<'_>,
+    ) -> Result<Option<Minimized>, ExecutorError> {
+        let plan = self.finding.sweep.selected.plan();
+        let (from, suspects, tail_ns) = (run.reproducer.clone(), &run.suspects, run.tail_ns);
+        let at_ns = suspects.span_ns.end;
+        let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
+        let bisected =
+            (suspects.basis == SuspicionBasis::Bisection).then(|| suspects.span_ns.clone());
+        let mut test =
+            |batch: &[Reproducer]| tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome);
+        let mut minimized = match tail_ns {
+            None if (plan.has_checks() || bisected.is_some()) && from.faults.is_some() => {
+                let quiet_ns = plan.run.duration_ns - plan.faults.quiet_from_ns;
+                minimize_frugally(from, quiet_ns, bisected, &mut test)?
+            }
+            _ => minimize(from, tail_ns.is_some(), dense, &mut test)?,
+        };
+        let original = self.finding.unminimized();
+        if let (Some(minimized), Some(burst)) = (&mut minimized, burst)
+            && CrashBurst::may_reduce(minimized)
+            && !self.must_stop()
+            && let Some(outcome) = self.repeat(&original)
+        {
+            // Later crashes can wait for console lines, which a search does not keep.
+            let burst = burst.with_events(&outcome.events, suspects.ready_ns);
+            let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
+            burst.reduce(&original, minimized, &mut |batch| {
+                tester.test(batch, tail_ns, 2).map(|(outcome, _)| outcome)
+            })?;
         }
         Ok(minimized)
     }
 
     /// Compiles a candidate to a trial that ends `tail_ns` after its last fault. Returns `None` if the
     /// candidate is invalid or needs other images.
-    fn trial(&self, candidate: &Reproducer, tail_ns: Option<u64>) -> Option<TrialRequest> {
+    pub fn trial(&self, candidate: &Reproducer, tail_ns: Option<u64>) -> Option<TrialRequest> {
         let original = self.finding.plan();
         let text = self.finding.text(self.dir, candidate, None);
         let mut plan = compile_derived(self.finding.sweep.selected, self.dir, &text)?.plan;
@@ -399,113 +468,5 @@ impl FindingMinimizer<'_> {
             .pop()??
             .ok()?;
         Some((plan, outcome))
-    }
-}
-
-/// Runs batches of candidates as trials, and accounts for their cost in instructions, which unlike host time
-/// is deterministic. It emits the minimizer's progress events during its lifetime.
-struct BudgetedTester<'a> {
-    minimizer: &'a FindingMinimizer<'a>,
-    executor: Dispatcher<'a, TrialRequest>,
-    /// The instruction budget of one stage, which is known after the first run.
-    budget: u64,
-    spent: u64,
-    /// The number of candidates submitted so far.
-    runs: usize,
-    /// The fewest faults with which a candidate has shown the failure.
-    fewest_faults: Option<usize>,
-}
-
-impl<'a> BudgetedTester<'a> {
-    fn new(minimizer: &'a FindingMinimizer<'a>, executor: Dispatcher<'a, TrialRequest>) -> Self {
-        let tester = Self {
-            minimizer,
-            executor,
-            budget: 0,
-            spent: 0,
-            runs: 0,
-            fewest_faults: None,
-        };
-        let property = &minimizer.finding.property;
-        tester.emit(SearchEvent::MinimizeStarted { property });
-        tester
-    }
-
-    fn emit(&self, event: SearchEvent<'_>) {
-        self.minimizer.campaign.emit(CampaignEvent::Search(event));
-    }
-
-    fn show_progress(&mut self, failing: Option<&Reproducer>) {
-        let faults = failing.and_then(|it| it.faults.as_ref()).map(Vec::len);
-        self.fewest_faults = self.fewest_faults.into_iter().chain(faults).min();
-        if let Some(fewest) = self.fewest_faults {
-            let faults = counted(fewest as u64, "fault", "faults");
-            self.minimizer
-                .campaign
-                .set_step_status(&format!("down to {faults}"));
-        }
-    }
-
-    /// Finds the first candidate that reproduces the failure, unless the budgets of stages 1 to `stage` are
-    /// spent. Also returns whether a candidate was inconclusive.
-    fn test(
-        &mut self,
-        batch: &[Reproducer],
-        tail_ns: Option<u64>,
-        stage: u64,
-    ) -> Result<(BatchOutcome, bool), ExecutorError> {
-        let minimizer = self.minimizer;
-        let is_first = self.runs == 0;
-        // The first batch runs even if the time is up.
-        let is_out_of_time = || !is_first && minimizer.must_stop();
-        if self.spent > stage * self.budget || is_out_of_time() {
-            return Ok((BatchOutcome::Unknown, false));
-        }
-        self.emit(SearchEvent::MinimizeProgress {
-            faults: batch[0].faults.as_ref().map_or(0, Vec::len),
-            runs: self.runs,
-        });
-        let FindingMinimizer {
-            campaign, finding, ..
-        } = *self.minimizer;
-        let trials = Vec::from_iter(batch.iter().map(|one| self.minimizer.trial(one, tail_ns)));
-        let stop =
-            || (campaign.is_cancelled() || is_out_of_time()).then(|| "interrupted".to_owned());
-        let result = match TrialBatchResult::find_first(
-            &mut self.executor,
-            &trials,
-            (
-                &finding.property,
-                minimizer.symptom.get().map(String::as_str),
-            ),
-            &stop,
-        ) {
-            Err(ExecutorError::Stopped(_)) if is_out_of_time() => {
-                return Ok((BatchOutcome::Unknown, false));
-            }
-            result => result?,
-        };
-        if self.runs == 0 {
-            // The first batch is one run.
-            // A dense timeline may be several times as long as the scenario.
-            let lengths = batch[0].duration_ns / finding.plan().run.duration_ns.max(1);
-            self.budget =
-                INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions / lengths.max(1));
-        }
-        self.spent += result.instructions;
-        self.runs += batch.len();
-        self.show_progress(result.found.map(|index| &batch[index]));
-        Ok((
-            result
-                .found
-                .map_or(BatchOutcome::None, BatchOutcome::Reproduces),
-            result.inconclusive,
-        ))
-    }
-}
-
-impl Drop for BudgetedTester<'_> {
-    fn drop(&mut self) {
-        self.emit(SearchEvent::MinimizeFinished);
     }
 }

@@ -6,7 +6,7 @@
 use chaosrun_checkers::property::CheckResult;
 use chaosrun_outcome::outcome::model::RunReport;
 use chaosrun_outcome::outcome::text::short_line;
-use chaosrun_simulator::run::suspects::SuspectedFaults;
+use chaosrun_simulator::run::suspects::{SuspectedFaults, SuspicionBasis};
 
 use crate::campaign::CampaignError;
 use crate::campaign::finding::FindingCandidate;
@@ -35,7 +35,8 @@ pub(in crate::campaign) fn report_single_fault(
 ) -> Result<Option<RunReport>, CampaignError> {
     let sweep = finding.sweep;
     let property = &finding.property;
-    let Some(suspects) = &finding.suspects else {
+    let is_bisected = |it: &&SuspectedFaults| it.basis == SuspicionBasis::Bisection;
+    let Some(suspects) = finding.suspects.as_ref().filter(is_bisected) else {
         return Ok(None);
     };
     let plan = sweep.selected.plan();

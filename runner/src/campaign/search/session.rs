@@ -12,6 +12,7 @@ use chaosrun_simulator::executor::{
     BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck,
 };
 use chaosrun_simulator::host_memory::snapshot_budget;
+use chaosrun_simulator::run::suspects::SuspectedFaults;
 use chaosrun_simulator::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
@@ -345,12 +346,12 @@ impl<'a> SearchSession<'a> {
             stopped = islands.admit_remaining(search).and(stopped);
         }
         // Write new findings now if the final report is far off (minimizing) or will never come (an error).
-        // With suspects, the final report costs less than a run of the whole timeline.
-        let has_suspects = search
+        // The final report of a costly timeline is ready sooner than another run of it.
+        let is_costly = search
             .failure_candidates()
             .iter()
-            .all(|it| it.suspects.is_some());
-        if stopped.is_err() || explore.minimize && !campaign.is_cancelled() && !has_suspects {
+            .all(|it| it.suspects.is_some_and(SuspectedFaults::is_costly));
+        if stopped.is_err() || explore.minimize && !campaign.is_cancelled() && !is_costly {
             reporter.report_new(search);
         }
         let reason = stopped?;

@@ -17,7 +17,7 @@ use crate::explore::reproducer::has_source;
 const MARGIN_NS: u64 = 2_000_000_000;
 
 /// When a fault begins once those before it are gone. The load has started by then.
-const LEAD_NS: u64 = 2_500_000_000;
+pub(super) const LEAD_NS: u64 = 2_500_000_000;
 /// The delays and the numbers of the calls with which a single fault is tried. Whether it does damage often
 /// depends on where the load is, and a request can make several calls at one site.
 const ATTEMPTS: [(u64, Option<u64>); 4] = [
@@ -41,7 +41,7 @@ fn faults_in(run: &Reproducer, span_ns: &Range<u64>) -> Vec<ScheduledFault> {
 }
 
 /// Moves faults so that the first begins at `start_ns`.
-fn moved(mut faults: Vec<ScheduledFault>, start_ns: u64) -> Vec<ScheduledFault> {
+pub(super) fn moved(mut faults: Vec<ScheduledFault>, start_ns: u64) -> Vec<ScheduledFault> {
     let first_ns = faults.first().map_or(0, |it| it.at_ns);
     faults
         .iter_mut()
@@ -146,7 +146,7 @@ pub fn minimize_frugally<E>(
 }
 
 /// How long a fault may last, or keep a program from running.
-fn length_ns(fault: &InjectedFault) -> u64 {
+pub(super) fn length_ns(fault: &InjectedFault) -> u64 {
     let detail = |name| duration(fault.details.named.get(name)?.as_str()?).ok();
     let lengths = [
         fault.max_duration_ns,
@@ -157,7 +157,7 @@ fn length_ns(fault: &InjectedFault) -> u64 {
 }
 
 /// `base` with only these faults, and with its quiet period soon after the last.
-fn only(base: &Reproducer, faults: &[ScheduledFault], quiet_ns: u64) -> Reproducer {
+pub(super) fn only(base: &Reproducer, faults: &[ScheduledFault], quiet_ns: u64) -> Reproducer {
     let ends = faults
         .iter()
         .map(|it| it.at_ns.saturating_add(length_ns(&it.fault)));

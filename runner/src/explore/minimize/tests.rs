@@ -340,3 +340,40 @@ fn suspected_faults_are_tried_first_and_early() {
     assert_eq!(nodes(&found.unwrap().difference), ["n6", "n7"]);
     assert_eq!(runs, 1);
 }
+
+/// The nodes of the faults in each of the likely runs, if the damage was done at `at_ms`.
+fn likely_nodes(faults: Vec<ScheduledFault>, at_ms: u64) -> Vec<String> {
+    let span_ns = at_ms * 1_000_000..50 * SECOND_NS;
+    let candidates = likely_candidates(&reproducer(faults), &span_ns, 5 * SECOND_NS);
+    assert!(candidates.iter().all(|it| it.duration_ns < 25 * SECOND_NS));
+    candidates.iter().map(|it| nodes(it).join(" ")).collect()
+}
+
+#[test]
+fn the_faults_around_the_damage_are_tried_alone_and_then_in_pairs() {
+    let expected = ["n7", "n8", "n19", "n7", "n8", "n19", "n6 n7", "n7 n8"];
+    assert_eq!(likely_nodes(faults(20), 10_000), expected);
+    assert_eq!(likely_nodes(faults(1), 0), ["n0", "n0"]);
+    assert!(likely_nodes(Vec::new(), 10_000).is_empty());
+}
+
+#[test]
+fn a_likely_fault_without_a_restart_comes_first_and_early_commands_stay() {
+    let mut faults = faults(20);
+    faults[0].fault = InjectedFault::new("exec", "process", &["setup"]);
+    faults[2].fault = InjectedFault::new("pause", "node", &["ended"]).lasting(SECOND_NS);
+    faults[3].fault = InjectedFault::new("pause", "node", &["lasting"]).lasting(9 * SECOND_NS);
+    let expected = ["setup lasting", "setup n7", "setup n8"];
+    assert_eq!(likely_nodes(faults, 10_000)[..3], expected);
+}
+
+#[test]
+fn the_first_crash_after_the_damage_is_a_suspect() {
+    let mut faults = faults(20);
+    for scheduled in &mut faults[7..=9] {
+        scheduled.fault.name = "pause".to_owned();
+    }
+    let tried = likely_nodes(faults, 10_000);
+    assert_eq!(tried[..3], ["n7", "n8", "n10"]);
+    assert_eq!(tried[6..], ["n6 n7", "n7 n8", "n7 n10"]);
+}

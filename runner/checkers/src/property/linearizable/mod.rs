@@ -48,7 +48,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::anomaly::{BrokenObject, OrderAnomaly};
-use super::check_result::{CheckResult, ObservationRef};
+use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::history::{ClientOperation, HistoryRecorder};
 use super::later::with_symptoms;
@@ -207,12 +207,8 @@ impl LinearizableChecker {
         }));
         let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
         failed.seqs.push(operation.invoked.seq);
-        let end = operation.returned.unwrap_or(operation.invoked);
-        failed = failed.observed_at(&ObservationRef {
-            seq: end.seq,
-            time_ns: end.time_ns,
-            node: Some(operation.node.clone()),
-        });
+        let shown = violation.shown.iter().flat_map(|(_, indices)| indices);
+        failed = failed.decided_by(operations, violation.operation, shown.copied());
         for (label, indices) in &violation.shown {
             let lines: Vec<String> = indices.iter().map(|at| self.recorder.line(*at)).collect();
             failed = failed.evidence(label, lines.join("\n"));

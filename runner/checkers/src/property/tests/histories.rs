@@ -41,6 +41,7 @@ fn linearizable_histories() {
     assert_eq!(part.operations[1].returned_ns, Some(6 * MS));
     assert!(part.any_initial_value && part.minimal);
     assert_eq!(failed.at.unwrap().vtime_ns, 6 * MS);
+    assert_eq!(failed.contradicted_ns, Some(MS));
     let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     run.step(1, 1, HistoryStepKind::Ok, "write", json!(1));
     assert_eq!(

@@ -272,4 +272,24 @@ impl CachedStart {
             .or_else(|| cluster.restore(CachedStage::Servers))?;
         Some(Self { world, log })
     }
+
+    /// Runs a plan with the same start-up to its end.
+    ///
+    /// # Errors
+    /// The VMM fails, or the plan would have ended the run before this stage.
+    pub fn run(
+        self,
+        plan: &Plan,
+        tape: &Tape,
+        observer: &mut dyn RunObserver,
+    ) -> Result<RunOutcome, RunError> {
+        let mut simulation = Simulation::new(RunSetup {
+            plan,
+            tape,
+            recorded: None,
+            world: self.world,
+        });
+        simulation.replay_log(self.log)?;
+        simulation.run_to_end(observer)
+    }
 }
