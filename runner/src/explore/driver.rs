@@ -57,7 +57,7 @@ pub(super) fn drive_until(
             }
             let has_news =
                 found.replace(search.signature_count()) != Some(search.signature_count());
-            if has_news || search.is_between_rounds() {
+            if has_news || search.is_between_rounds() || search.has_spent_stack_budget() {
                 snapshots.trim(search);
                 if let Some(reason) = on_round(search) {
                     return Ok(Some(reason));

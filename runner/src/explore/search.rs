@@ -276,6 +276,13 @@ impl Search {
         self.branches.is_multiple_of(self.settings.branches)
     }
 
+    /// The guest instructions of all branches.
+    #[must_use]
+    pub fn instructions(&self) -> u64 {
+        let costs = self.all_rounds().map(|round| round.instructions);
+        costs.fold(0, u64::saturating_add)
+    }
+
     /// The number of consecutive most recent rounds without novelty.
     #[must_use]
     pub fn plateau(&self) -> u64 {

@@ -47,10 +47,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
             .all_rounds()
             .map(|round| round.virtual_ns)
             .fold(0, u64::saturating_add),
-        instructions: search
-            .all_rounds()
-            .map(|round| round.instructions)
-            .fold(0, u64::saturating_add),
+        instructions: search.instructions(),
         rounds: rounds.collect(),
         ended: ended.to_owned(),
     }

@@ -39,6 +39,8 @@ use crate::explore::strategy::Strategy;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// A search of a stack that is given more timelines runs them all, whatever they cost.
+const DEFAULT_STACK_TIMELINES: u64 = 12;
 
 /// How an invocation of a search has ended.
 pub(super) struct SessionEnd {
@@ -478,6 +480,10 @@ fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Opt
     let may_stop = search.is_between_rounds() || !plan.has_checks() || plan.is_tested_stack();
     if may_stop && explore.stop_after > 0 && new_failures(search, sweep) >= explore.stop_after {
         return Some(super::STOP_AFTER_REACHED.to_owned());
+    }
+    let planned = explore.rounds.saturating_mul(explore.branches);
+    if planned <= DEFAULT_STACK_TIMELINES && search.has_spent_stack_budget() {
+        return Some("its timelines are costly".to_owned());
     }
     // Other shards may still be finding something.
     let plateau = explore

@@ -12,6 +12,11 @@ use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::ROOT;
 
+/// A default search of a stack ends after this many instructions, which take about ten CPU minutes, but not
+/// before this many trials.
+const STACK_INSTRUCTIONS: u64 = 300_000_000_000;
+const MIN_STACK_TRIALS: u64 = 8;
+
 pub(super) struct TrialStage;
 
 impl SearchStage for TrialStage {
@@ -79,6 +84,13 @@ impl Search {
     pub fn has_finished_trials(&self) -> bool {
         let mut totals = self.trial_totals().into_iter();
         !self.portfolio.trials.is_for_stack() && totals.all(|it| it.all > 0 && it.tried == it.all)
+    }
+
+    /// Whether the trials of a stack have taken as long as a user should wait for a default search.
+    pub fn has_spent_stack_budget(&self) -> bool {
+        self.portfolio.trials.is_for_stack()
+            && self.branches >= MIN_STACK_TRIALS
+            && self.instructions() >= STACK_INSTRUCTIONS
     }
 
     /// Admits the result of a trial, and returns the number of its new moments. Further trials may start

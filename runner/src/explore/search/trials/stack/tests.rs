@@ -240,3 +240,18 @@ fn a_request_that_is_retried_without_a_delay_is_listed() {
         ["request 1: retried 50 times in a row without a delay, while it got errors"]
     );
 }
+
+#[test]
+fn only_eight_costly_trials_spend_the_budget_of_a_stack() {
+    let mut search = crate::explore::checkpoint::tests::checkpoint()
+        .search
+        .unwrap();
+    (search.branches, search.round.instructions) = (8, 400_000_000_000);
+    assert!(!search.has_spent_stack_budget());
+    search.portfolio.trials = table("always", "");
+    assert!(search.has_spent_stack_budget());
+    search.branches = 7;
+    assert!(!search.has_spent_stack_budget());
+    (search.branches, search.round.instructions) = (11, 60_000_000_000);
+    assert!(!search.has_spent_stack_budget());
+}
