@@ -77,7 +77,7 @@ fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
         let lines = text.lines().skip_while(|line| line.starts_with("//"));
         let lines = lines.map(|line| match line.split_once(" { power-loss ") {
             Some((_, rest)) => rest.to_owned(),
-            None => match line.split_once(" seed=") {
+            None => match line.split_once(" seed") {
                 Some((_, rest)) => rest.to_owned(),
                 None => line.to_owned(),
             },
